@@ -1,11 +1,17 @@
 """`plinth table check`, `clean` and `recover`, judged by scans of the tables."""
 
 import concurrent.futures
+import contextlib
+import decimal
 import os
 import random
+import select
+import socket
+import socketserver
 import subprocess
 import threading
 import time
+import urllib.parse
 
 import pyarrow
 from pyiceberg.exceptions import CommitFailedException
@@ -21,6 +27,30 @@ from test_catalog import POINTER, WithWarehouse, ids, rows
 RETAINED = {
     "history.expire.max-snapshot-age-ms": "1", "history.expire.min-snapshots-to-keep": "10", "write.metadata.previous-versions-max": "10",
 }
+
+
+@contextlib.contextmanager
+def relay(endpoint, start, action):
+    """Yields an endpoint that runs `action` before it passes on the first request that begins with `start`."""
+    target = urllib.parse.urlsplit(endpoint)
+    actions = [action]
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection((target.hostname, target.port)) as server:
+                other = {self.request: server, server: self.request}
+                while data := (source := select.select(list(other), [], [])[0][0]).recv(MIB):
+                    if data.startswith(start) and actions:
+                        actions.pop()()
+                    other[source].sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+    assert not actions
 
 
 class WithTables(WithWarehouse):
@@ -89,6 +119,54 @@ class TestClean(WithTables):
         self.owner.s3.delete_object(Bucket=self.name, Key=own)
         self.cluster.command(*erasure, "--key", own, wanted=6)
 
+    def test_a_file_stays_that_another_table_borrows_during_the_run(self):
+        archive = self.table_of("archive", 0)
+        hot = self.table_of("hot", 1, **RETAINED | {"history.expire.min-snapshots-to-keep": "1"})
+
+        def move():
+            archive.add_files([hot.scan().plan_files()[0].file.file_path])
+            hot.delete()
+
+        # The command asks for the time before it cleans a table.
+        with relay(self.endpoint, b"HEAD ", move) as endpoint:
+            done = self.clean("--older-than", "0s", "--endpoint", endpoint)["items"][1]
+        assert ids(self.load("archive")) == [0] and done["files"] > 0
+
+    def test_nothing_is_deleted_while_a_table_that_may_borrow_files_is_unreadable(self):
+        source = self.table_of("source", 1)
+        borrower = self.table_of("borrower", 0)
+        borrower.add_files([source.scan().plan_files()[0].file.file_path])
+        source.overwrite(rows(5, 1))
+        listing = self.catalog.key_of(borrower.current_snapshot().manifest_list)
+        sound = self.get(listing)
+        files = self.objects(self.prefix(source) + "data/")
+        self.put(listing, b"damaged")
+        words = ["sales.source", "--keep-snapshots", 1, "--older-than", "0s"]
+        for more in [], ["--erasure-list", self.folder / "unproved"]:
+            (failed,) = self.clean(*words, *more, wanted=8)["items"]
+            assert (failed["state"], failed["files"]) == ("FAILED", 0) and "sales.borrower" in failed["notes"][0]
+        assert self.objects(self.prefix(source) + "data/") == files and not (self.folder / "unproved").exists()
+        self.put("unused", b"1")
+        erasure = ["erasure", "start", self.name, "--key", "unused", "--reason", "a request"]
+        assert "sales.borrower can't be read" in run(self.cluster, *erasure)[1]
+
+        self.put(listing, sound)
+        self.clean(*words)
+        assert ids(self.load("borrower")) == [0]
+        self.put(listing, b"damaged")
+        assert self.clean(*words, "--ignore-unreadable")["items"][0]["files"] == 1
+
+    def test_a_table_with_a_log_of_delta_among_its_data_files_is_skipped(self):
+        # The quickest tier reads this file too, and does not install delta-rs.
+        import deltalake
+
+        url = self.table_of("t", 2).location() + "/data"
+        options = self.variables | {"AWS_ENDPOINT_URL": self.endpoint, "AWS_REGION": "us-east-1", "AWS_ALLOW_HTTP": "true"}
+        deltalake.convert_to_deltalake(url, storage_options=options)
+        (done,) = self.clean("--older-than", "0s")["items"]
+        assert len(deltalake.DeltaTable(url, storage_options=options).file_uris()) == 2
+        assert done["state"] == "SKIPPED" and "data/_delta_log/" in done["notes"][0]
+
     def test_the_list_for_an_erasure_has_open_uploads_and_warns_of_manifests_that_were_elsewhere(self):
         made = self.table_of("t", 1, **{"write.metadata.path": f"s3://{self.name}/elsewhere"})
         made.transaction().remove_properties("write.metadata.path").commit_transaction().delete()
@@ -122,6 +200,43 @@ class TestClean(WithTables):
         problem = self.cluster.command("table", "check", self.name, wanted=8)["items"][0]["problem"]
         self.cluster.command(*problem.split("expire them: plinth ")[1].split(". ")[0].split(), "--confirm", self.name)
         assert self.cluster.command("table", "check", self.name)["items"][0]["state"] == "WHOLE" and ids(self.load("t")) == [0, 1, 2]
+
+
+class TestCheck(WithTables):
+    client = "checks of tables"
+
+    def check(self, wanted=0):
+        (item,) = self.cluster.command("table", "check", self.name, wanted=wanted)["items"]
+        return item
+
+    def test_a_data_file_of_another_size_breaks_its_table(self):
+        key = self.catalog.key_of(self.table_of("t", 2).scan().plan_files()[0].file.file_path)
+        self.put(key, b"")
+        checked = self.check(wanted=8)
+        assert checked["state"] == "BROKEN" and f'"{key}" has 0 bytes' in checked["problem"]
+
+    def test_two_partition_columns_may_have_the_same_decimal_type(self):
+        values = pyarrow.array([decimal.Decimal("1.50")], pyarrow.decimal128(9, 2))
+        data = pyarrow.table({"net": values, "gross": values})
+        made = self.catalog.pyiceberg(own_key=True).create_table("sales.t", data.schema)
+        made.update_spec().add_identity("net").add_identity("gross").commit()
+        made.append(data)
+        assert self.check()["state"] == "WHOLE"
+
+    def test_a_table_is_registered_from_a_file_whose_name_is_a_number(self):
+        made = self.table_of("t", 1)
+        lake = self.catalog.pyiceberg(own_key=True)
+        lake.drop_table("sales.t")
+        self.put(self.prefix(made) + "metadata/00001.metadata.json", self.get(self.catalog.key_of(made.metadata_location)))
+        lake.register_table("sales.t", made.location() + "/metadata/00001.metadata.json")
+        assert self.check()["state"] == "WHOLE"
+        self.load("t").append(rows(1, 1))
+        assert ids(self.load("t")) == [0, 1]
+
+    def test_a_folder_for_data_outside_the_location_is_named(self):
+        self.table_of("t", 0, **{"write.data.path": f"s3://{self.name}/elsewhere"})
+        code, text = run(self.cluster, "table", "check", self.name)
+        assert code == 0 and "write.data.path" in text and "vended credentials" in text
 
 
 class TestRecover(WithTables):

@@ -120,6 +120,8 @@ pub struct TableCheck {
     /// The current objects in its location that nothing uses, of any age.
     pub unused_files: Option<u64>,
     pub unused_bytes: Option<u64>,
+    /// Warnings about settings of the table. They don't change its state.
+    pub notes: Vec<String>,
 }
 
 /// WHOLE: every retained snapshot has its files. PARTLY_CHECKED: it also has files outside its location. BROKEN: a file is

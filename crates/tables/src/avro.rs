@@ -8,6 +8,7 @@ use crate::json;
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::types::Value;
 use apache_avro::{Codec, Schema};
+use std::collections::BTreeSet;
 
 /// Largest manifest or manifest list, and largest unpacked block of one, in bytes.
 pub const AVRO_BYTES_MAX: usize = 64 << 20;
@@ -20,7 +21,8 @@ const SCHEMA_BYTES_MAX: usize = 1 << 20;
 const MAGIC: &[u8] = b"Obj\x01";
 const SYNC_MARKER_BYTES: usize = 16;
 /// The fields that are read.
-const FIELDS: [&str; 6] = ["manifest_path", "manifest_length", "status", "data_file", "file_path", "content"];
+const FIELDS: [&str; 7] =
+    ["manifest_path", "manifest_length", "status", "data_file", "file_path", "content", "file_size_in_bytes"];
 /// The status of an entry whose file the snapshot has removed.
 const STATUS_DELETED: i64 = 2;
 
@@ -38,6 +40,8 @@ pub enum NamedFile {
     Content {
         /// Its URL.
         url: String,
+        /// Its length, if the entry states one.
+        bytes: Option<u64>,
         /// Whether it marks rows of data files as deleted.
         is_delete_file: bool,
         /// Whether the entry only records its removal. Such an entry still has the file's least and greatest values.
@@ -120,26 +124,34 @@ fn read_header(rest: &mut &[u8]) -> Result<(Schema, Codec)> {
     let schema = entry("avro.schema").ok_or_else(|| invalid("It has no schema."))?;
     ensure!(schema.len() <= SCHEMA_BYTES_MAX, "Its schema has more than {SCHEMA_BYTES_MAX} bytes.");
     let mut schema = json::parse(schema)?;
-    keep_layout(&mut schema);
+    keep_layout(&mut schema, &mut BTreeSet::new());
     Ok((Schema::parse(schema).map_err(damaged)?, codec))
 }
 
 /// Strips a schema to the layout of its bytes. The library would refuse names of columns with Vietnamese letters, and check
-/// values of logical types that nobody needs here.
-fn keep_layout(schema: &mut serde_json::Value) {
+/// values of logical types that nobody needs here. `fixed_names` are those of the types of fixed length so far.
+fn keep_layout(schema: &mut serde_json::Value, fixed_names: &mut BTreeSet<String>) {
     if let Some(parts) = schema.as_object_mut() {
         parts.retain(|name, _| {
             ["type", "name", "namespace", "fields", "items", "values", "size", "symbols"].contains(&&**name)
         });
+        // PyIceberg defines such a type again for each partition column that has it. The library would refuse that.
+        if parts.get("type").is_some_and(|kind| kind == "fixed")
+            && let Some(name) = parts.get_mut("name")
+            && !fixed_names.insert(name.to_string())
+        {
+            *name = format!("repeated_{}", fixed_names.len()).into();
+            fixed_names.insert(name.to_string());
+        }
         let fields = parts.get_mut("fields").and_then(serde_json::Value::as_array_mut);
         for (position, field) in fields.into_iter().flatten().enumerate() {
             if let Some(name) = field.get_mut("name").filter(|name| !FIELDS.iter().any(|known| **name == *known)) {
                 *name = format!("field_{position}").into();
             }
         }
-        parts.values_mut().for_each(keep_layout);
+        parts.values_mut().for_each(|part| keep_layout(part, fixed_names));
     }
-    schema.as_array_mut().into_iter().flatten().for_each(keep_layout);
+    schema.as_array_mut().into_iter().flatten().for_each(|member| keep_layout(member, fixed_names));
 }
 
 fn values_in(value: &Value) -> usize {
@@ -177,6 +189,7 @@ fn file_in(entry: &Value) -> Option<NamedFile> {
     let file = field(entry, "data_file")?;
     Some(NamedFile::Content {
         url: text(field(file, "file_path")?)?,
+        bytes: field(file, "file_size_in_bytes").and_then(number).and_then(|bytes| bytes.try_into().ok()),
         is_delete_file: field(file, "content").and_then(number).is_some_and(|content| content != 0),
         is_removed: number(field(entry, "status")?)? == STATUS_DELETED,
     })

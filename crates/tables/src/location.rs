@@ -156,8 +156,9 @@ impl Pointer {
         self.0.contains('-')
     }
 
-    /// Returns its content.
-    pub fn text(&self) -> &str {
-        &self.0
+    /// Returns its content. A name that is a number keeps its suffix, because it would be read as Hadoop's.
+    pub fn text(&self) -> String {
+        let is_number = self.0.bytes().all(|byte| byte.is_ascii_digit());
+        format!("{}{}", self.0, if is_number { METADATA_SUFFIX } else { "" })
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result, ensure};
 use crate::json::{self, field, members};
-use crate::location::{Location, parse_uuid};
+use crate::location::{Location, parse_uuid, split_url};
 use crate::names::Kind;
 use crate::schema::{self, PARTITION_ID_NONE};
 use serde_json::{Map, Value, json};
@@ -257,6 +257,19 @@ impl Metadata {
             Some(snapshot) => snapshot["summary"][name].as_str()?.parse().ok(),
             None => (self.kind == Kind::Table).then_some(0),
         }
+    }
+
+    /// Returns the properties that make engines write files outside the location.
+    pub fn paths_outside_location(&self) -> impl Iterator<Item = &'static str> {
+        let folder_of = |url: &Value| {
+            let (bucket, path) = split_url(url.as_str()?)?;
+            Some(format!("{bucket}/{}/", path.trim_end_matches('/')))
+        };
+        let location = folder_of(&self.root["location"]).unwrap_or_default();
+        ["write.data.path", "write.metadata.path"].into_iter().filter(move |name| {
+            let url = &self.root["properties"][name];
+            url.is_string() && !folder_of(url).is_some_and(|folder| folder.starts_with(&location))
+        })
     }
 
     /// Returns an integer field, or 0.

@@ -8,7 +8,7 @@ use crate::error::{Error, Result, ensure};
 use crate::json::{field, members};
 use crate::location::{Location, Pointer, split_url};
 use crate::metadata::{Metadata, SNAPSHOTS};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most files of one table that are kept in memory. Each takes about 400 bytes.
 pub const FILES_MAX: usize = 10_000_000;
@@ -35,7 +35,8 @@ pub struct References {
     /// The bucket that the metadata names. A clone of a warehouse has its source's name there.
     bucket: String,
     prefix: String,
-    needed: BTreeSet<String>,
+    /// With the sizes that manifests state for data files and delete files.
+    needed: BTreeMap<String, Option<u64>>,
     /// The earlier metadata files that the log names.
     logged: BTreeSet<String>,
     /// The last parts of URLs outside the location.
@@ -57,7 +58,7 @@ impl References {
         let mut all = References {
             bucket: bucket.into(),
             prefix: location.prefix(),
-            needed: BTreeSet::from([location.pointer_key(), location.file_key(pointer)]),
+            needed: BTreeMap::from([(location.pointer_key(), None), (location.file_key(pointer), None)]),
             logged: BTreeSet::new(),
             outside_names: BTreeSet::new(),
             removed: BTreeSet::new(),
@@ -69,7 +70,7 @@ impl References {
             all.logged.extend(key);
         }
         for file in metadata.list("statistics").iter().chain(metadata.list("partition-statistics")) {
-            all.need(field(file, "statistics-path")?)?;
+            all.need(field(file, "statistics-path")?, None)?;
         }
         for snapshot in metadata.list(SNAPSHOTS.list) {
             // The earliest writers named the manifests in the snapshot itself.
@@ -98,7 +99,8 @@ impl References {
         if let Role::Manifest { bytes: Some(bytes) } = wanted.role {
             ensure!(
                 content.len() as u64 == bytes,
-                "It has {} bytes, and its manifest list says {bytes}.",
+                "It has {} bytes, and its manifest list says {bytes}. It is damaged, or Spark's rewrite_table_path has moved the \
+                 table and kept the old length. In that case, have Spark run rewrite_manifests, and expire the older snapshots.",
                 content.len()
             );
         }
@@ -113,8 +115,8 @@ impl References {
                     self.removed.extend(self.key_of(&url).map(String::from));
                     self.check_count()
                 }
-                (Role::Manifest { .. }, NamedFile::Content { url, is_delete_file, .. }) => {
-                    let is_new = self.need(&url)?;
+                (Role::Manifest { .. }, NamedFile::Content { url, bytes, is_delete_file, .. }) => {
+                    let is_new = self.need(&url, bytes)?;
                     self.delete_files += u64::from(is_new && is_delete_file);
                     Ok(())
                 }
@@ -133,9 +135,9 @@ impl References {
     }
 
     /// Notes that a snapshot needs a file. Returns whether it is new.
-    fn need(&mut self, url: &str) -> Result<bool> {
+    fn need(&mut self, url: &str, bytes: Option<u64>) -> Result<bool> {
         let is_new = match self.key_of(url) {
-            Some(key) => !self.needed.contains(key) && self.needed.insert(key.into()),
+            Some(key) => !self.needed.contains_key(key) && self.needed.insert(key.into(), bytes).is_none(),
             None => self.outside_names.insert(name_of(url).into()),
         };
         self.check_count().map(|()| is_new)
@@ -144,7 +146,7 @@ impl References {
     fn want(&mut self, url: &str, role: Role) -> Result<()> {
         let outside = || Error::Invalid("It names a manifest or a manifest list outside the table's location.".into());
         let key = self.key_of(url).ok_or_else(outside)?;
-        if self.need(url)? {
+        if self.need(url, None)? {
             self.unread.push(Wanted { key: key.into(), role });
         }
         Ok(())
@@ -158,13 +160,18 @@ impl References {
 
     /// Returns the keys of the files that the table needs for reading every snapshot.
     pub fn needed(&self) -> impl Iterator<Item = &str> {
-        self.needed.iter().map(String::as_str)
+        self.needed.keys().map(String::as_str)
+    }
+
+    /// Returns the keys of the needed files whose size a manifest states, with that size.
+    pub fn stated_sizes(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.needed.iter().filter_map(|(key, bytes)| Some((key.as_str(), (*bytes)?)))
     }
 
     /// Returns whether a snapshot may need a key. A URL outside the location may be another spelling of one within it, so a file
     /// with the same name counts too.
     pub fn needs(&self, key: &str) -> bool {
-        self.needed.contains(key) || self.outside_names.contains(name_of(key))
+        self.needed.contains_key(key) || self.outside_names.contains(name_of(key))
     }
 
     /// Returns whether a snapshot may need a key, or the log of metadata files names it.
@@ -174,7 +181,7 @@ impl References {
 
     /// Returns the keys of the files that no snapshot needs, but whose least and greatest values a manifest still has.
     pub fn still_described(&self) -> impl Iterator<Item = &str> {
-        self.removed.difference(&self.needed).map(String::as_str)
+        self.removed.iter().map(String::as_str).filter(|key| !self.needed.contains_key(*key))
     }
 
     /// Returns the number of files outside the location.

@@ -253,3 +253,11 @@ fn the_fuzz_targets_accept_their_samples_and_changed_ones_never_panic() {
     check(fuzz::metadata, fuzz::metadata_samples());
     check(fuzz::avro, fuzz::avro_samples());
 }
+
+#[test]
+fn a_number_in_the_metadata_keeps_its_last_digit() {
+    for number in (2..1000).map(|number| 1.0 / f64::from(number)) {
+        let parsed: Value = crate::json::parse(number.to_string().as_bytes()).unwrap();
+        assert_eq!(parsed.as_f64(), Some(number));
+    }
+}

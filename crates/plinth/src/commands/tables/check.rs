@@ -35,7 +35,7 @@ impl Run for CheckTables {
             for (name, entry) in warehouse.choose(&index, self.table.as_deref())? {
                 warehouse.progress(|| format!("{} checked", count_text(items.len() as u64, "table")));
                 let item = check(&warehouse, &name, &entry).await?;
-                notes.extend(item.problem.iter().map(|problem| format!("{name}: {problem}.\n")));
+                notes.extend(item.problem.iter().chain(&item.notes).map(|text| format!("{name}: {text}.\n")));
                 notes.extend(warehouse.namespace_warning(&index, &name, &entry).map(|it| format!("{name}: {it}.\n")));
                 items.push(item);
             }
@@ -103,8 +103,14 @@ pub(super) async fn check(warehouse: &Warehouse, name: &Name, entry: &Entry) -> 
     item.missing = missing.iter().take(MISSING_NAMED_MAX).map(ToString::to_string).collect();
     item.unused_files = Some(unused().count() as u64);
     item.unused_bytes = Some(unused().map(|(_, stored)| stored.bytes).sum());
+    item.notes.extend(
+        inspected.head.metadata.paths_outside_location().map(|property| {
+            format!("its {property} is outside its location, so writes with vended credentials get 403")
+        }),
+    );
     let ahead_ms = inspected.head.metadata.ahead_ms(warehouse.second().await?.last_ms());
-    (item.state, item.problem) = match (inspected.require_whole(location), ahead_ms, inspected.references.outside()) {
+    let whole = inspected.require_whole(location).and_then(|()| inspected.require_sizes());
+    (item.state, item.problem) = match (whole, ahead_ms, inspected.references.outside()) {
         (Err(error), ..) => (TableState::Broken, with_remedy(error)),
         (_, Some(ahead_ms), _) => {
             let span = span_text(ahead_ms.unsigned_abs() / 1000);

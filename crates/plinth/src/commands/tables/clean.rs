@@ -2,9 +2,12 @@
 //!
 //! A file goes only if it was old enough before the pointer was read, and that pointer does not reach it. A later commit can name
 //! only files that are younger, or that a retained snapshot has: the catalog refuses a snapshot that builds on an expired one.
+//!
+//! Another table may take a file over just before its owner gives it up. So the command first expires all chosen tables and notes
+//! their unused files. Only then does it read every table of the warehouse, and it deletes the noted files that none of them uses.
 
 use super::check::state_text;
-use super::inspection::{Inspected, of_one_table, require_same_table};
+use super::inspection::{Borrowers, Inspected, of_one_table, require_same_table};
 use super::listing::{Version, foreign_object};
 use super::warehouse::{S3Options, Second, Warehouse};
 use crate::answers::{CleaningState, TableCleanList, TableCleaning};
@@ -16,7 +19,8 @@ use plinth_diagnostics::error::{Error, ErrorCode, Exit, file_error};
 use plinth_diagnostics::wording::{bytes_text, count_text, shell_word};
 use plinth_local::quantities::duration;
 use plinth_protocol::keys::erasure::SELECTORS_MAX;
-use plinth_tables::{EXPIRE_ACTION, Entry, Expiry, Name, NamedFile, References};
+use plinth_protocol::replication::commit_folder;
+use plinth_tables::{EXPIRE_ACTION, Entry, Expiry, FILES_MAX, Name, NamedFile, Pointer};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -26,8 +30,6 @@ use std::time::Duration;
 const DELETES_AT_A_TIME: usize = 16;
 /// Files outside the location that a warning names.
 const OUTSIDE_NAMED_MAX: usize = 20;
-/// The folders with which other table formats describe the same data files.
-const OTHER_FORMATS: [&str; 2] = ["_delta_log/", ".hoodie/"];
 
 /// The options of `plinth table clean`.
 #[derive(Debug, clap::Args)]
@@ -46,6 +48,9 @@ pub struct CleanTables {
     /// noncurrent versions.
     #[arg(long, value_name = "FILE", requires = "table")]
     erasure_list: Option<PathBuf>,
+    /// Goes on although a table of the warehouse can't be read. Files of other tables that it uses are then lost.
+    #[arg(long)]
+    ignore_unreadable: bool,
     /// The bucket's name again. Without it, the command shows its plan and changes nothing.
     #[arg(long, value_name = "BUCKET")]
     confirm: Option<String>,
@@ -65,24 +70,32 @@ impl Run for CleanTables {
             let warehouse = Warehouse::open(&self.bucket, &self.s3, invocation, session).await?;
             let index = warehouse.index().await?;
             let tables = warehouse.choose(&index, self.table.as_deref())?;
-            let borrowers = warehouse.borrowers(&index).await?;
             if self.older_than.is_zero() {
                 // S3's times are whole seconds, so a file of this second would not count as older.
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             let mut items = Vec::new();
+            let mut expired = Vec::new();
+            let mut room = FILES_MAX;
             for (name, entry) in tables {
-                warehouse.progress(|| format!("{} done", count_text(items.len() as u64, "table")));
+                warehouse.progress(|| format!("{} expired", count_text(items.len() as u64, "table")));
                 let mut item = TableCleaning { name: name.to_string(), ..TableCleaning::default() };
-                if let Err(error) = of_one_table(self.clean(&warehouse, &borrowers, &name, &entry, &mut item).await)? {
-                    let is_excluded = error.code == ErrorCode::Conflict;
-                    if is_excluded && self.table.is_some() {
-                        return Err(Error::new(error.code, format!("{name} is not cleaned: {}", error.text)));
-                    }
-                    item.state = if is_excluded { CleaningState::Skipped } else { CleaningState::Failed };
-                    item.notes.push(error.text);
-                }
+                let outcome = self.expire(&warehouse, name, entry, room, &mut item).await;
+                let table = self.handle_outcome(outcome, &mut item)?;
+                room -= table.as_ref().map_or(0, |table| table.due.len());
+                expired.push(table);
                 items.push(item);
+            }
+            let mut borrowers = warehouse.borrowers(&warehouse.index().await?).await?;
+            if self.confirm.is_none() {
+                // The real run reads these tables after their expiry, which may remove the damage.
+                borrowers.unreadable.retain(|(name, _)| expired.iter().flatten().all(|table| table.name != *name));
+            }
+            for (table, item) in expired.into_iter().zip(&mut items) {
+                if let Some(table) = table {
+                    let outcome = self.clean(&warehouse, &borrowers, table, item).await;
+                    self.handle_outcome(outcome, item)?;
+                }
             }
             Ok(self.report(items))
         })
@@ -94,48 +107,111 @@ fn excluded(why: impl Into<String>) -> Error {
     Error::new(ErrorCode::Conflict, why.into().trim_end_matches('.').to_owned())
 }
 
+/// A table after the expiry of its snapshots.
+struct Expired {
+    name: Name,
+    entry: Entry,
+    began: Second,
+    pointer: Pointer,
+    /// The files that this pointer does not reach, and that are old enough, with their sizes.
+    due: Vec<(String, u64)>,
+    /// The whole table, if a list for an erasure is wanted.
+    whole: Option<Inspected>,
+}
+
 impl CleanTables {
-    /// Cleans one table, and counts in `item` what is done so far.
-    async fn clean(
+    /// Records in `item` an error that concerns only its table.
+    fn handle_outcome<T>(&self, outcome: Result<T, Error>, item: &mut TableCleaning) -> Result<Option<T>, Error> {
+        let error = match of_one_table(outcome)? {
+            Ok(value) => return Ok(Some(value)),
+            Err(error) => error,
+        };
+        let is_excluded = error.code == ErrorCode::Conflict;
+        if is_excluded && self.table.is_some() {
+            return Err(Error::new(error.code, format!("{} is not cleaned: {}", item.name, error.text)));
+        }
+        item.state = if is_excluded { CleaningState::Skipped } else { CleaningState::Failed };
+        item.notes.push(error.text);
+        Ok(None)
+    }
+
+    /// Expires a table's snapshots, and notes up to `files_max` of its unused files.
+    async fn expire(
         &self,
         warehouse: &Warehouse,
-        borrowers: &[(Name, References)],
-        name: &Name,
-        entry: &Entry,
+        name: Name,
+        entry: Entry,
+        files_max: usize,
         item: &mut TableCleaning,
-    ) -> Result<(), Error> {
+    ) -> Result<Expired, Error> {
         if !entry.has_own_folder() && self.erasure_list.is_none() {
             return Err(excluded("its location does not end in its UUID, so it may hold other data"));
         }
         let began = warehouse.second().await?;
         // The table is first checked as it will be, so that a damaged one stays untouched, unless the damage expires.
-        let (mut table, expiry) = self.inspect(warehouse, entry, Some(began)).await?;
+        let (mut table, expiry) = self.inspect(warehouse, &entry, Some(began)).await?;
         item.expired_snapshots = expiry.snapshots.len() as u64;
         item.expired_references = expiry.references.clone();
         if self.confirm.is_some() && !expiry.is_empty() {
             drop(table);
             let update = json!({ "action": EXPIRE_ACTION, "keep": self.keep_snapshots });
-            if let Err(error) = warehouse.commit(name, entry, update).await {
+            if let Err(error) = warehouse.commit(&name, &entry, update).await {
                 (item.expired_snapshots, item.expired_references) = Default::default();
                 return Err(error);
             }
-            (table, _) = self.inspect(warehouse, entry, None).await?;
+            (table, _) = self.inspect(warehouse, &entry, None).await?;
         }
         let prefix = entry.location.prefix();
-        let borrower_of =
-            |key: &str| borrowers.iter().find(|(other, references)| other != name && references.needs(key));
-        let is_unused = |key: &str| !table.references.uses(key);
-        if let Some((other, _)) = table.files.keys().find_map(|key| borrower_of(key)) {
+        let mut unused = table.files.iter().filter(|(key, stored)| {
+            !table.references.uses(key) && !self.is_spared(began, &key[prefix.len()..], stored.modified_ms)
+        });
+        let due = Vec::from_iter(unused.by_ref().take(files_max).map(|(key, stored)| (key.clone(), stored.bytes)));
+        if unused.next().is_some() {
+            item.notes.push(format!("one run deletes at most {FILES_MAX} files: run the command again"));
+        }
+        let pointer = table.head.pointer.clone();
+        Ok(Expired { name, entry, began, pointer, due, whole: self.erasure_list.is_some().then_some(table) })
+    }
+
+    /// Returns whether a file at a path within its location stays although nothing uses it.
+    fn is_spared(&self, began: Second, path: &str, modified_ms: u64) -> bool {
+        !began.is_after(modified_ms, self.older_than) || is_hidden(path)
+    }
+
+    /// Deletes or lists the unused files of a table that no other one uses, and counts in `item` what is done so far.
+    async fn clean(
+        &self,
+        warehouse: &Warehouse,
+        borrowers: &Borrowers,
+        table: Expired,
+        item: &mut TableCleaning,
+    ) -> Result<(), Error> {
+        let Expired { name, entry, began, pointer, mut due, whole } = table;
+        if let Some((other, error)) = borrowers.unreadable.first().filter(|_| !self.ignore_unreadable) {
+            let text = format!(
+                "no file is deleted or listed, because the table {other} can't be read, and may use some: {}. Repair or drop that \
+                 table, or add --ignore-unreadable",
+                error.text
+            );
+            return Err(Error::new(ErrorCode::Invalid, text));
+        }
+        let borrower_of = |key: &str| borrowers.of(key, Some(&name));
+        if let Some(other) = due.iter().find_map(|(key, _)| borrower_of(key)) {
             item.notes.push(format!(
                 "WARNING: the table {other} uses files with the names of some here, which therefore stay"
             ));
         }
-        let is_spared = |key: &str, modified_ms: u64| {
-            !began.is_after(modified_ms, self.older_than)
-                || is_hidden(&key[prefix.len()..])
-                || borrower_of(key).is_some()
-        };
-        if let Some(file) = &self.erasure_list {
+        // The other tables may have taken hours, and the owner may have added one of its old files again.
+        let has_changed = warehouse.head(entry.kind, &entry.location, None).await?.pointer != pointer;
+        let expires_at = self.confirm.is_none().then_some(began);
+        let now = if has_changed { Some(self.inspect(warehouse, &entry, expires_at).await?.0) } else { None };
+        let is_used_again = |key: &str| now.as_ref().is_some_and(|now| now.references.uses(key));
+        let prefix = entry.location.prefix();
+        if let Some((file, table)) = self.erasure_list.as_ref().zip(whole) {
+            let is_unused = |key: &str| !table.references.uses(key) && !is_used_again(key);
+            let is_spared = |key: &str, modified_ms: u64| {
+                self.is_spared(began, &key[prefix.len()..], modified_ms) || borrower_of(key).is_some()
+            };
             list_for_erasure(warehouse, &prefix, is_unused, is_spared, file, item).await?;
             item.notes.extend(what_keeps_rows(&table));
             item.notes.extend((!entry.has_own_folder()).then(|| {
@@ -144,14 +220,12 @@ impl CleanTables {
             }));
             return Ok(());
         }
-        let due = Vec::from_iter(
-            table.files.iter().filter(|(key, stored)| is_unused(key) && !is_spared(key, stored.modified_ms)),
-        );
+        due.retain(|(key, _)| !is_used_again(key) && borrower_of(key).is_none());
         let delete = async |(key, bytes): (&str, u64)| match self.confirm {
             Some(_) => warehouse.delete(key).await.map(|()| bytes),
             None => Ok(bytes),
         };
-        let files = due.iter().map(|(key, stored)| (key.as_str(), stored.bytes));
+        let files = due.iter().map(|(key, bytes)| (key.as_str(), *bytes));
         let mut deletes = stream::iter(files).map(delete).buffer_unordered(DELETES_AT_A_TIME);
         while let Some(deleted) = deletes.next().await {
             item.bytes += deleted?;
@@ -196,10 +270,10 @@ impl CleanTables {
                 "{key:?} is older than all its metadata, and may be other data: move it away, or delete it"
             )));
         }
-        for folder in OTHER_FORMATS.map(|name| entry.location.prefix() + name) {
-            if inspected.files.range(folder.clone()..).next().is_some_and(|(key, _)| key.starts_with(&folder)) {
-                return Err(excluded(format!("{folder:?} shows that another table format uses its files")));
-            }
+        let own_commits = format!("{prefix}metadata/");
+        let unused = inspected.files.keys().filter(|key| !inspected.references.uses(key));
+        if let Some(folder) = unused.filter_map(|key| commit_folder(key)).find(|folder| *folder != own_commits) {
+            return Err(excluded(format!("{folder:?} shows that another table uses its files")));
         }
         Ok((inspected, expiry))
     }

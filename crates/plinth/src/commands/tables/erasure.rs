@@ -117,11 +117,12 @@ async fn inspect(warehouse: &Warehouse, folder: &str) -> Result<Inspected, Error
 /// Says which table uses a selected key that is outside its location, if any does.
 async fn borrowed_file(warehouse: &Warehouse, selected: &Selected) -> Result<Option<String>, Error> {
     let borrowers = warehouse.borrowers(&warehouse.index().await?).await?;
-    for prefix in selected.keys.iter().chain(&selected.prefixes).filter(|_| !borrowers.is_empty()) {
+    borrowers.warn_of_unreadable(None);
+    for prefix in selected.keys.iter().chain(&selected.prefixes).filter(|_| !borrowers.known.is_empty()) {
         for version in
             warehouse.versions(prefix).await?.iter().filter(|it| it.stored.is_some() && selected.contains(&it.key))
         {
-            if let Some((name, _)) = borrowers.iter().find(|(_, references)| references.needs(&version.key)) {
+            if let Some(name) = borrowers.of(&version.key, None) {
                 return Ok(Some(format!("the table {name} uses {:?}, or a file with that name", version.key)));
             }
         }

@@ -26,7 +26,41 @@ pub(super) struct Inspected {
     pub references: References,
 }
 
+/// The tables that use files outside their locations, such as those of another table.
+#[derive(Default)]
+pub(super) struct Borrowers {
+    pub known: Vec<(Name, References)>,
+    /// These may use any file.
+    pub unreadable: Vec<(Name, Error)>,
+}
+
+impl Borrowers {
+    /// Returns a table that uses a key, or a file with its name, and is not its owner.
+    pub fn of(&self, key: &str, owner: Option<&Name>) -> Option<&Name> {
+        let found = self.known.iter().find(|(name, references)| Some(name) != owner && references.needs(key));
+        found.map(|(name, _)| name)
+    }
+
+    /// Says on stderr which tables but the owner were not checked.
+    pub fn warn_of_unreadable(&self, owner: Option<&Name>) {
+        for (name, error) in self.unreadable.iter().filter(|(name, _)| Some(name) != owner) {
+            eprintln!("WARNING: the table {name} can't be read, and may use these files: {}.", error.text);
+        }
+    }
+}
+
 impl Inspected {
+    /// Fails with `NotFound` if a data file or a delete file does not have the size that its manifest states.
+    pub fn require_sizes(&self) -> Result<(), Error> {
+        for (key, stated) in self.references.stated_sizes() {
+            if let Some(stored) = self.files.get(key).filter(|stored| stored.bytes != stated) {
+                let text = format!("{key:?} has {} bytes, and its manifest says {stated}", stored.bytes);
+                return Err(Error::new(ErrorCode::NotFound, text));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the keys that a snapshot needs and the folder lacks.
     pub fn missing(&self, location: &Location) -> Vec<&str> {
         // This one was read, but a later commit may have deleted it before the listing.
@@ -145,13 +179,17 @@ impl Warehouse {
         Ok(count)
     }
 
-    /// Returns the tables of a warehouse that use data files outside their locations, such as those of another table. One that
-    /// can't be read is left out: `plinth table check` reports it.
-    pub async fn borrowers(&self, index: &Index) -> Result<Vec<(Name, References)>, Error> {
-        let mut all = Vec::new();
+    /// Reads all tables of an index, to find those that use data files outside their locations.
+    pub async fn borrowers(&self, index: &Index) -> Result<Borrowers, Error> {
+        let mut all = Borrowers::default();
         for (name, entry) in index.named().filter(|(_, entry)| entry.kind == Kind::Table) {
-            let inspected = of_one_table(self.inspect_now(entry.kind, &entry.location, |_| Ok(())).await)?;
-            all.extend(inspected.ok().filter(|it| it.references.outside() > 0).map(|it| (name, it.references)));
+            match of_one_table(self.inspect_now(entry.kind, &entry.location, |_| Ok(())).await)? {
+                Ok(table) if table.references.outside() > 0 => all.known.push((name, table.references)),
+                Ok(_) => {}
+                // It may have been purged since the index was read.
+                Err(_) if self.index().await.is_ok_and(|now| now.named().all(|(_, it)| it.uuid != entry.uuid)) => {}
+                Err(error) => all.unreadable.push((name, error)),
+            }
         }
         Ok(all)
     }

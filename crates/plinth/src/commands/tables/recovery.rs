@@ -97,8 +97,10 @@ async fn require_unborrowed(
     name: &Name,
     hidden: &[&String],
 ) -> Result<(), Error> {
-    for (other, references) in warehouse.borrowers(index).await?.iter().filter(|(other, _)| other != name) {
-        if let Some(key) = hidden.iter().find(|key| references.needs(key)) {
+    let borrowers = warehouse.borrowers(index).await?;
+    borrowers.warn_of_unreadable(Some(name));
+    for key in hidden {
+        if let Some(other) = borrowers.of(key, Some(name)) {
             let text = format!(
                 "the recovery would hide {key:?}, and the table {other} uses a file with that name. Nothing was changed. To accept \
                  that, run plinth bucket recover with the table's location as --prefix"
@@ -287,7 +289,7 @@ async fn unreadable_after(warehouse: &Warehouse, prefix: &str, at: HybridTime) -
     let has_index_changed = now.as_ref() != Some(&stored);
     let index = warehouse.index_in(Some(&stored)).await?;
     // The recovery can change their files without touching their locations.
-    let borrowers = warehouse.borrowers(&index).await?;
+    let borrowers = warehouse.borrowers(&index).await?.known;
     borrowers.iter().for_each(|(name, references)| warn_of_outside_files(name, references.outside()));
     let mut count = borrowers.len() as u64;
     for (name, entry) in index.named() {
