@@ -232,6 +232,7 @@ impl<V: View> Apply<'_, V> {
         self.keep_past_restore(row).map(|()| Outcome::Done)
     }
 
+    /// Ends a restore, or deletes an announcement, which has written nothing to remember.
     pub(crate) fn end_restore(&mut self, id: u128) -> Result<Outcome, StateError> {
         let now = self.now;
         let key = row_keys::restore(id);
