@@ -41,7 +41,9 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     # On CI pytest prints differences whole. Between objects of megabytes that takes hours.
-    os.environ.pop("CI", None)
+    if os.environ.pop("CI", None) is not None:
+        # That variable also turns cargo's incremental builds off. A test's cargo must not make a second build beside make's.
+        os.environ.setdefault("CARGO_INCREMENTAL", "0")
     os.environ.pop("BUILD_NUMBER", None)
     Cluster.shards, Cluster.split_every = config.getoption("shards"), config.getoption("split_every")
     if program := config.getoption("plinth"):
