@@ -3,8 +3,10 @@
 import datetime
 import hashlib
 import json
+import os
 import shutil
 import subprocess
+import threading
 
 import boto3
 import pytest
@@ -13,7 +15,7 @@ from backups import Domain
 from cluster import SEGMENT_MIB
 from combined import connect
 from people import add, approved, archive, attempt, by, enforce_roles
-from polling import until
+from polling import let_pass, until
 from test_controls import expect, report
 from test_evidence import look_up
 from test_kms import write_secret
@@ -251,4 +253,22 @@ def test_the_release_key_may_be_set_after_the_program_is_installed(service):
     assert "it is not signed" in str(long.command("upgrade", "check", wanted=8))
     (folder / "SHA256SUMS").write_text(f"{hashlib.sha256(installed.read_bytes()).hexdigest()}  plinth\n")
     sign(folder / "release", folder / "SHA256SUMS")
-    long.command("upgrade", "check", "--accept", "A903", "--accept", "B804")
+    check = ["upgrade", "check", "--accept", "A903", "--accept", "B804"]
+    long.command(*check)
+
+    # One node reads its list from a pipe, and so takes as long as one that hashes the program on a slow machine.
+    slow = folder / "SLOW"
+    os.mkfifo(slow)
+    shutil.copy(folder / "SHA256SUMS.sig", folder / "SLOW.sig")
+    settings = service.nodes[0].folder / "conf.d/release.toml"
+    settings.write_text(settings.read_text().replace("SHA256SUMS", "SLOW"))
+
+    def feed():
+        with slow.open("w") as pipe:
+            let_pass(11, "the node takes longer than any other inspection may")
+            pipe.write((folder / "SHA256SUMS").read_text())
+
+    feeder = threading.Thread(target=feed, daemon=True)
+    feeder.start()
+    long.command(*check)
+    assert not feeder.is_alive()

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// How long a node may take.
 pub const INSPECTION_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a node may take to look at its installed program: it may hash the whole file, and then runs it.
+pub const PROGRAM_TIME_MAX: Duration = Duration::from_secs(30);
 /// Bytes of an answer around its lines, at most.
 const FRAMING_BYTES: usize = 64;
 /// Nodes that are asked at the same time: an answer may have megabytes.
