@@ -550,6 +550,7 @@ impl Node {
                 allowed_places: location.allowed_places.clone(),
                 wrapping_key,
                 clock: Arc::new(crate::clock::wall_clock_ms),
+                dialer: None,
             },
         };
         let RunningWork { maintenance, runner, delivery } = work.start(self.stop.subscribe());

@@ -60,7 +60,7 @@ fn run(arguments: &RunArguments) -> ExitCode {
     // A panic in a task would else be an answer that does not come.
     plinth_node::logging::abort_on_panic();
     let _running = arguments.json.then(|| limit_time(|why| Report::of_crash(why).to_json()));
-    let plan = arguments.variant.plan(arguments.seed);
+    let plan = arguments.variant.any_plan(arguments.seed);
     if !arguments.json {
         println!("{plan}");
     }

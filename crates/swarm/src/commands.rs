@@ -12,6 +12,7 @@ use plinth_admin::jobs::requests::*;
 use plinth_admin::keys::requests::*;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::repair::requests::*;
+use plinth_admin::site::requests::*;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use serde_json::Value;
 use std::time::Duration;
@@ -96,6 +97,12 @@ commands! {
     "erasure list" => ListErasures,
     "erasure verify" => VerifyErasure,
     "erasure confirm" => ConfirmErasure,
+    "site pair" => PairSite,
+    "site unpair" => UnpairSite,
+    "site status" => ShowSite,
+    "site accept" => AcceptSiteChange,
+    "site failover" => FailOverSite,
+    "site failback" => FailBackSite,
 }
 
 /// Returns the operation of a command line without its `plinth`, or why it is none of the table's.

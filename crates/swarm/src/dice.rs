@@ -5,6 +5,20 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::time::Duration;
 
+/// The length of a nonce of AES-GCM.
+const NONCE_BYTES: usize = 12;
+
+/// Lets a seed decide the secrets that this thread draws.
+pub(crate) fn seed_secrets(seed: u64) {
+    // Nonces have dice of their own, so that the number of sealed blocks changes no key and no name.
+    let secrets = Dice::new(seed, 1);
+    let nonces = Dice::new(seed, 8);
+    plinth_env::seed_secrets(move |bytes| {
+        let dice = if bytes.len() == NONCE_BYTES { &nonces } else { &secrets };
+        bytes.fill_with(|| dice.draw() as u8);
+    });
+}
+
 /// A seeded generator that tasks of one thread can share.
 pub(crate) struct Dice(RefCell<SeededRng>);
 

@@ -26,10 +26,11 @@ pub(crate) struct Seen {
 }
 
 /// An entry of a listing of versions.
-struct Listed {
-    key: String,
-    id: String,
-    is_marker: bool,
+#[derive(Debug, Clone)]
+pub(crate) struct Listed {
+    pub(crate) key: String,
+    pub(crate) id: String,
+    pub(crate) is_marker: bool,
 }
 
 impl Site {
@@ -56,7 +57,7 @@ impl Site {
     }
 
     /// Returns the versions of the keys with a prefix, in the order of the listing.
-    async fn list_versions(&self, bucket: &str, prefix: &str) -> Result<Vec<Listed>, Answer> {
+    pub(crate) async fn list_versions(&self, bucket: &str, prefix: &str) -> Result<Vec<Listed>, Answer> {
         let answer = self.s3(&Request::new("GET", format!("/{bucket}?versions&prefix={}", in_query(prefix)))).await;
         if answer.status != 200 {
             return Err(answer);

@@ -34,7 +34,7 @@ pub(crate) const CONDEMNED: Duration = Duration::from_secs(14);
 /// The fragments of one part of a census that is divided.
 const CENSUS_FRAGMENTS: usize = 150;
 /// The start of a run. It lies in the past, because commands refuse times that are ahead of the real clock.
-const START_MS: u64 = 1_700_000_000_000;
+pub(crate) const START_MS: u64 = 1_700_000_000_000;
 /// The largest fragment, and the segments that hold four of them, as the smallest real ones do.
 pub(crate) const FRAGMENT_BYTES: u32 = 128 << 10;
 const SEGMENT_BYTES: u32 = 512 << 10;

@@ -3,7 +3,7 @@
 use crate::acts::{Actor, perform};
 use crate::agents::{Agents, Coverage};
 use crate::commands::text;
-use crate::dice::Dice;
+use crate::dice::{Dice, seed_secrets};
 use crate::feature::Feature;
 use crate::findings::{Exemption, Finding, Oracle};
 use crate::oracle::erasure::{Forbidden, Orders, without_kept};
@@ -27,9 +27,6 @@ use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The length of a nonce of AES-GCM.
-const NONCE_BYTES: usize = 12;
-
 /// How long a run may take in simulated time, and a restore into a new cluster.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(300);
@@ -52,6 +49,8 @@ pub struct Outcome {
     pub kinds: BTreeSet<String>,
     /// The pairs of features that overlapped in time.
     pub pairs: BTreeSet<(Feature, Feature)>,
+    /// How often a run of two sites has reached each of [`PAIR_EVENTS`](crate::PAIR_EVENTS).
+    pub events: BTreeMap<String, u64>,
     /// The restores into new clusters.
     pub restores: u64,
     /// Simulated seconds.
@@ -79,12 +78,7 @@ fn tells_of_lost_kek(scene: &Scene, line: &str) -> bool {
 impl Plan {
     /// Runs the plan. The same plan gives the same trace, in a new process.
     pub fn run(&self, trace: Trace) -> Outcome {
-        // Nonces have dice of their own, so that the number of sealed blocks changes no key and no name.
-        let (secrets, nonces) = (Dice::new(self.seed, 1), Dice::new(self.seed, 8));
-        plinth_env::seed_secrets(move |bytes| {
-            let dice = if bytes.len() == NONCE_BYTES { &nonces } else { &secrets };
-            bytes.fill_with(|| dice.draw() as u8);
-        });
+        seed_secrets(self.seed);
         plinth_sim::listening(&trace.clone(), || self.run_on(trace))
     }
 
@@ -123,6 +117,7 @@ impl Plan {
             exemptions: scene.exemptions.take(),
             kinds: applied.kinds.iter().map(ToString::to_string).collect(),
             pairs: applied.pairs(),
+            events: BTreeMap::new(),
             restores,
             seconds,
             trace: trace.hash().0,

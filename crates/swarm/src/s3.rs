@@ -12,9 +12,7 @@ use plinth_gateway::{Gateway, GatewayConfig, Metrics};
 use plinth_node::iam::keyring::ClusterKeys;
 use plinth_protocol::HybridTime;
 use plinth_sigv4::{CanonicalRequest, Signer, UNSIGNED_PAYLOAD, canonical_query};
-use std::cell::RefCell;
-use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
@@ -26,7 +24,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(90);
 
 /// Where clients connect to the gateway while it runs. Clones are the same.
 #[derive(Clone, Default)]
-pub(crate) struct Door(Rc<RefCell<Option<mpsc::UnboundedSender<DuplexStream>>>>);
+pub(crate) struct Door(Arc<Mutex<Option<mpsc::UnboundedSender<DuplexStream>>>>);
 
 impl Door {
     /// Serves S3 on the calling machine, until that crashes.
@@ -37,18 +35,21 @@ impl Door {
         let metrics = Metrics::register(&prometheus::Registry::new()).expect("a new registry takes the metrics");
         let gateway = Gateway::new(config, client, metrics);
         let (sender, mut connections) = mpsc::unbounded_channel();
-        self.0.replace(Some(sender));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
         while let Some(pipe) = connections.recv().await {
             tokio::spawn(plinth_gateway::serve_pipe(pipe, gateway.clone()));
         }
     }
 
+    /// Returns a new connection, unless the gateway does not run.
+    pub(crate) fn connect(&self) -> Option<DuplexStream> {
+        let (near, far) = tokio::io::duplex(PIPE_BYTES);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.send(far).ok().map(|()| near)
+    }
+
     /// Sends a request on a connection of its own.
     pub(crate) async fn send(&self, request: http::Request<Full<Bytes>>) -> Answer {
-        let (near, far) = tokio::io::duplex(PIPE_BYTES);
-        if self.0.borrow().as_ref().is_none_or(|door| door.send(far).is_err()) {
-            return Answer::without_response(Answer::REFUSED);
-        }
+        let Some(near) = self.connect() else { return Answer::without_response(Answer::REFUSED) };
         let exchange = async {
             let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(near)).await?;
             let asking = async move {

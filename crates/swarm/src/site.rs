@@ -46,9 +46,19 @@ pub(crate) struct Site {
 
 impl Site {
     /// Starts a cluster whose gateway serves S3.
-    pub(crate) fn start(seed: u64, mut setup: Setup, writes_plaintext: bool, trace: Trace) -> (World, Rc<Site>) {
+    pub(crate) fn start(seed: u64, setup: Setup, writes_plaintext: bool, trace: Trace) -> (World, Rc<Site>) {
+        Site::start_behind(Door::default(), seed, setup, writes_plaintext, trace)
+    }
+
+    /// As [`Site::start`], with a door that another site knows already.
+    pub(crate) fn start_behind(
+        door: Door,
+        seed: u64,
+        mut setup: Setup,
+        writes_plaintext: bool,
+        trace: Trace,
+    ) -> (World, Rc<Site>) {
         setup.has_real_budget = true;
-        let door = Door::default();
         let served = door.clone();
         setup.serve = Rc::new(move |client| Box::pin(served.clone().serve(client)));
         setup.configure_gateway = Rc::new(move |config| {
@@ -74,16 +84,27 @@ impl Site {
 
     /// Lets time pass until some work is done, at most so much. Returns whether it is done.
     pub(crate) fn drive(&self, world: &mut World, work: impl Future<Output = ()> + 'static, at_most: Duration) -> bool {
+        Site::drive_together(&mut [(self, world)], work, at_most)
+    }
+
+    /// As [`Site::drive`], for sites that have started at the same time. They advance step by step, and so share their time.
+    pub(crate) fn drive_together(
+        sites: &mut [(&Site, &mut World)],
+        work: impl Future<Output = ()> + 'static,
+        at_most: Duration,
+    ) -> bool {
         let (done, mut is_done) = oneshot::channel();
-        world.spawn(async move {
+        sites[0].1.spawn(async move {
             work.await;
             let _ = done.send(());
         });
-        let end = world.elapsed() + at_most;
-        while world.elapsed() < end {
-            world.run(Duration::from_millis(1));
-            while let Some(errand) = { self.errands.borrow_mut().pop_front() } {
-                errand(world);
+        let end = sites[0].1.elapsed() + at_most;
+        while sites[0].1.elapsed() < end {
+            for (site, world) in &mut *sites {
+                world.run(Duration::from_millis(1));
+                while let Some(errand) = { site.errands.borrow_mut().pop_front() } {
+                    errand(world);
+                }
             }
             if is_done.try_recv().is_ok() {
                 return true;

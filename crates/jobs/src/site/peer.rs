@@ -9,7 +9,7 @@ use plinth_protocol::site::calls::{Likeness, SITE_PATH, SiteCall, VersionFacts};
 use plinth_protocol::site::{SITE_ACCESS_KEY, SiteRow};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{Failure, FailureKind};
-use plinth_remote::{Method, Remote, Request, Settings};
+use plinth_remote::{Dialer, Method, Remote, Request, Settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,18 @@ pub struct SiteSettings {
     pub wrapping_key: Option<WrappingKey>,
     /// The clock by which requests are signed.
     pub clock: WallClock,
+    /// Makes the connections to a peer in the same process. Without it, the peer's URL is dialled.
+    pub dialer: Option<Dialer>,
+}
+
+impl SiteSettings {
+    fn open(&self, settings: &Settings) -> Result<Remote, String> {
+        let opened = match &self.dialer {
+            Some(dialer) => Remote::with_dialer(settings, self.clock.clone(), dialer.clone()),
+            None => Remote::open(settings, self.clock.clone()),
+        };
+        opened.map_err(|error| error.to_string())
+    }
 }
 
 /// The connection to the other site, with this site's client and row. It is replaced whenever the row changes.
@@ -70,10 +82,10 @@ impl<'a> Peer<'a> {
         let own_key = own.wrapping_key.as_ref();
         let secret = client.site_secret(site, own_key).await.map_err(|failure| failure.text)?;
         let settings = Settings { ca_pem: site.ca_pem.clone(), ..Settings::new(&site.url, SITE_ACCESS_KEY, &secret) };
-        let open = |settings: &Settings| Remote::open(settings, own.clock.clone()).map_err(|error| error.to_string());
         let buckets = BucketGrants(site.accounts.iter().map(|name| (name.clone(), vec!["*".to_owned()])).collect());
-        let target = Target::new(&site.target(), open(&settings)?, buckets, Limits::default())?.at(site.place.clone());
-        let remote = open(&Settings { stall: CALL_STALL_MAX, ..settings })?;
+        let target = Target::new(&site.target(), own.open(&settings)?, buckets, Limits::default())?;
+        let target = target.at(site.place.clone());
+        let remote = own.open(&Settings { stall: CALL_STALL_MAX, ..settings })?;
         Ok(Peer { client, site, own_key, target: Arc::new(target), remote, checks_keys: watch::Sender::new(None) })
     }
 

@@ -65,6 +65,12 @@ fn gateway_work(setup: &Setup, client: &Client, clock: WallClock) -> GatewayWork
         event_targets: Vec::new(),
         replication_targets: Vec::new(),
         location: String::new(),
-        site: SiteSettings { location: "other-site".into(), allowed_places: None, wrapping_key: None, clock },
+        site: SiteSettings {
+            location: "other-site".into(),
+            allowed_places: None,
+            wrapping_key: None,
+            clock,
+            dialer: setup.site_dialer.clone(),
+        },
     }
 }

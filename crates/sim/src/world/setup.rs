@@ -60,6 +60,8 @@ pub struct Setup {
     pub configure_gateway: Rc<dyn Fn(&mut ClientConfig)>,
     /// What the gateway does beside its background work, from each of its starts on.
     pub serve: Rc<dyn Fn(Client) -> LocalWork>,
+    /// How the gateway reaches the other site of a pair.
+    pub site_dialer: Option<plinth_remote::Dialer>,
 }
 
 impl Setup {
@@ -83,6 +85,7 @@ impl Setup {
             kek_keep: KEK_KEEP,
             configure_gateway: Rc::new(|_| {}),
             serve: Rc::new(|_| Box::pin(async {})),
+            site_dialer: None,
         }
     }
 

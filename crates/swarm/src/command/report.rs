@@ -37,17 +37,16 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
-        let Outcome { findings, exemptions, kinds, pairs, restores, seconds, trace } = &self.outcome;
+        let Outcome { findings, exemptions, kinds, pairs, events, restores, seconds, trace } = &self.outcome;
         findings.iter().try_for_each(|finding| writeln!(out, "{finding}"))?;
         exemptions
             .iter()
             .try_for_each(|(exemption, count)| writeln!(out, "exemption {exemption:?}: used {count} times"))?;
-        writeln!(
-            out,
-            "{} kinds of command, {} pairs of features, {restores} restores into new clusters",
-            kinds.len(),
-            pairs.len()
-        )?;
+        events.iter().try_for_each(|(event, count)| writeln!(out, "{event}: {count}"))?;
+        if events.is_empty() {
+            let reached = format!("{} kinds of command, {} pairs of features", kinds.len(), pairs.len());
+            writeln!(out, "{reached}, {restores} restores into new clusters")?;
+        }
         write!(out, "{seconds} simulated seconds in {:.1} s of CPU time; trace {trace:016x}", self.cpu_ms as f64 / 1e3)
     }
 }

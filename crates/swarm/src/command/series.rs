@@ -5,7 +5,7 @@ use super::variant::Variant;
 use clap::Args;
 use plinth_sim::processes::{EXIT_BROKEN, EXIT_NOT_PROVED, processors, run_seeds};
 use plinth_swarm::reached::{EXEMPT_PAIRS, Mark, command_kinds};
-use plinth_swarm::{Exemption, Feature, Finding, KnownFailure, Oracle};
+use plinth_swarm::{Exemption, Feature, Finding, KnownFailure, Oracle, PAIR_EVENTS, PAIR_SEEDS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
@@ -45,6 +45,7 @@ struct Totals {
     exemptions: BTreeMap<Exemption, u64>,
     kinds: BTreeSet<String>,
     pairs: BTreeSet<(Feature, Feature)>,
+    events: BTreeMap<String, u64>,
 }
 
 impl Totals {
@@ -69,10 +70,11 @@ impl Totals {
             .for_each(|(exemption, count)| *self.exemptions.entry(exemption).or_default() += count);
         self.kinds.extend(outcome.kinds);
         self.pairs.extend(outcome.pairs);
+        outcome.events.into_iter().for_each(|(event, count)| *self.events.entry(event).or_default() += count);
     }
 
     /// Prints the report. Returns whether everything was reached.
-    fn print(&self) -> bool {
+    fn print(&self, has_two_sites: bool) -> bool {
         let Totals { runs, seconds, restores, .. } = self;
         let each_s = self.cpu_ms as f64 / 1e3 / (*runs).max(1) as f64;
         println!(
@@ -83,6 +85,11 @@ impl Totals {
         }
         for (known, seeds) in &self.known {
             println!("known failure {known:?}, in the seeds {seeds:?}: {}", known.text());
+        }
+        if has_two_sites {
+            let count = |event: &str| self.events.get(event).copied().unwrap_or(0);
+            PAIR_EVENTS.iter().for_each(|event| println!("{event}: {}", count(event)));
+            return *runs < SEEDS_FOR_ALL || PAIR_EVENTS.iter().all(|event| count(event) > 0);
         }
         let (kinds, pairs) = (command_kinds(), Feature::pairs());
         let is_missed = |(name, mark): &&(&str, Mark)| *mark == Mark::Drawn && !self.kinds.contains(*name);
@@ -125,7 +132,7 @@ pub(super) fn run(arguments: &SeriesArguments) -> ExitCode {
             !keep_going && !totals.broken.is_empty()
         },
     );
-    let has_reached_all = totals.print();
+    let has_reached_all = totals.print(PAIR_SEEDS.contains(&first));
     if let Some(seed) = totals.broken.first() {
         println!("FAILED: the seeds {:?}. Next: make swarm-shrink SEED={seed}", totals.broken);
         return ExitCode::from(EXIT_BROKEN);

@@ -1,15 +1,24 @@
 //! `plinth-swarm shrink`: leaves out one part of a failing plan after the other, as long as it fails in the same way.
 
 use super::report::Report;
-use super::variant::Variant;
+use super::variant::{AnyPlan, Variant};
 use plinth_sim::processes::{EXIT_NOT_PROVED, processors, run_seeds};
 use plinth_swarm::Finding;
 use std::process::ExitCode;
 
+/// How many neighbouring steps of two sites are left out together, before single ones are.
+const STEPS_AT_A_TIME: usize = 6;
+
 /// Returns the variants that lack one more part, those that lack the most first.
 fn smaller(seed: u64, variant: &Variant) -> Vec<Variant> {
-    let plan = variant.plan(seed);
     let without = |numbers: &[usize]| Variant { without: [&variant.without, numbers].concat(), ..variant.clone() };
+    let plan = match variant.any_plan(seed) {
+        AnyPlan::One(plan) => plan,
+        AnyPlan::Pair(plan) => {
+            let numbers = plan.step_numbers();
+            return numbers.rchunks(STEPS_AT_A_TIME).chain(numbers.rchunks(1)).map(without).collect();
+        }
+    };
     let incidents = Vec::from_iter(plan.incidents.iter().map(|incident| incident.number));
     let mut all = Vec::from_iter((incidents.len() > 1).then(|| without(&incidents)));
     all.extend(
@@ -53,6 +62,6 @@ pub(super) fn shrink(seed: u64) -> ExitCode {
         skipped = (skipped + number).saturating_sub(1);
         eprintln!("still fails with {}", variant.options().join(" "));
     }
-    println!("{}{finding}\nplinth-swarm run {seed} {}", variant.plan(seed), variant.options().join(" "));
+    println!("{}{finding}\nplinth-swarm run {seed} {}", variant.any_plan(seed), variant.options().join(" "));
     ExitCode::SUCCESS
 }

@@ -1,7 +1,33 @@
 //! `Variant`: what is left out of a seed's plan.
 
 use clap::Args;
-use plinth_swarm::{Feature, Plan};
+use plinth_sim::Trace;
+use plinth_swarm::{Feature, Outcome, PAIR_SEEDS, PairPlan, Plan};
+use std::fmt;
+
+/// The plan of one cluster, or of two sites.
+pub(super) enum AnyPlan {
+    One(Box<Plan>),
+    Pair(PairPlan),
+}
+
+impl AnyPlan {
+    pub(super) fn run(&self, trace: Trace) -> Outcome {
+        match self {
+            AnyPlan::One(plan) => plan.run(trace),
+            AnyPlan::Pair(plan) => plan.run(trace),
+        }
+    }
+}
+
+impl fmt::Display for AnyPlan {
+    fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        match self {
+            AnyPlan::One(plan) => plan.fmt(out),
+            AnyPlan::Pair(plan) => plan.fmt(out),
+        }
+    }
+}
 
 /// What is left out of a plan.
 #[derive(Args, Clone, Debug, Default)]
@@ -21,7 +47,16 @@ pub(super) struct Variant {
 }
 
 impl Variant {
-    pub(super) fn plan(&self, seed: u64) -> Plan {
+    pub(super) fn any_plan(&self, seed: u64) -> AnyPlan {
+        if !PAIR_SEEDS.contains(&seed) {
+            return AnyPlan::One(Box::new(self.plan(seed)));
+        }
+        let mut plan = PairPlan::draw(seed);
+        plan.leave_out(&self.without);
+        AnyPlan::Pair(plan)
+    }
+
+    fn plan(&self, seed: u64) -> Plan {
         let mut plan = Plan::draw(seed);
         self.off.iter().for_each(|feature| plan.drop_feature(*feature));
         plan.steps.retain(|step| !self.without.contains(&step.number));

@@ -30,7 +30,7 @@ use Mark::{Drawn, Exempt};
 const OLDER: Mark = Exempt("only clusters at an older feature level send it");
 const UPGRADES: Mark = Exempt("upgrades need two programs, and are tested on real processes");
 const MEMBERSHIP: Mark = Exempt("simulated nodes are all in the founding map, and have no certificates");
-const SITES: Mark = Exempt("a run has one site");
+const SITES: Mark = Exempt("it needs a second cluster; the runs of two sites count what they reach by themselves");
 const ACCESS: Mark = Exempt("access control and its audit trail do not touch stored objects");
 const NO_DATA: Mark = Exempt("it does not touch stored objects");
 

@@ -1,0 +1,133 @@
+//! What the clients and operators of two sites have done and seen. It uses none of the product's code.
+
+use crate::objects::Listed;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The versions of a bucket by key, each key's latest first.
+#[derive(Default)]
+pub(super) struct Listing(BTreeMap<String, Vec<Listed>>);
+
+impl Listing {
+    pub(super) fn new(entries: Vec<Listed>) -> Listing {
+        let mut listing = Listing::default();
+        entries.into_iter().for_each(|entry| listing.0.entry(entry.key.clone()).or_default().push(entry));
+        listing
+    }
+
+    pub(super) fn versions(&self, key: &str) -> &[Listed] {
+        self.0.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the keys with a prefix that have any version or delete marker.
+    pub(super) fn keys(&self, prefix: &str) -> Vec<&str> {
+        self.0.keys().map(String::as_str).filter(|key| key.starts_with(prefix)).collect()
+    }
+
+    /// Returns those of them that have a current object.
+    pub(super) fn served_keys(&self, prefix: &str) -> Vec<&str> {
+        self.keys(prefix).into_iter().filter(|key| self.served(key).is_some()).collect()
+    }
+
+    /// Returns the id of the version with which a GET is answered.
+    pub(super) fn served(&self, key: &str) -> Option<&str> {
+        self.versions(key).first().filter(|latest| !latest.is_marker).map(|latest| latest.id.as_str())
+    }
+}
+
+/// A version or a delete marker that a site has acknowledged.
+pub(super) struct Written {
+    pub(super) site: usize,
+    pub(super) key: String,
+    /// None for a delete marker.
+    pub(super) body: Option<Bytes>,
+    /// Whether the status has ever called the standby complete beyond the version's arrival there.
+    pub(super) is_arrival_recorded: bool,
+}
+
+/// What is known of one site.
+#[derive(Default)]
+pub(super) struct SiteHistory {
+    /// When each version or delete marker was first seen there, by its id.
+    pub(super) seen_ms: BTreeMap<String, u64>,
+    /// For each key, the versions with which GETs were answered, each with the time from which that was known.
+    answers: BTreeMap<String, Vec<(u64, Option<String>)>>,
+    /// The keys whose erasure its operator has ordered.
+    pub(super) erased: BTreeSet<String>,
+    /// Whether its copy has been complete since the sites were paired.
+    pub(super) has_been_complete: bool,
+}
+
+impl SiteHistory {
+    pub(super) fn note_answer(&mut self, key: &str, id: Option<&str>, now_ms: u64) {
+        let answers = self.answers.entry(key.into()).or_insert_with(|| vec![(0, None)]);
+        if answers.last().is_some_and(|(_, last)| last.as_deref() != id) {
+            answers.push((now_ms, id.map(String::from)));
+        }
+    }
+
+    pub(super) fn note_listing(&mut self, listing: &Listing, now_ms: u64) {
+        for entry in listing.0.values().flatten() {
+            self.seen_ms.entry(entry.id.clone()).or_insert(now_ms);
+        }
+        for key in BTreeSet::from_iter(self.answers.keys().chain(listing.0.keys()).cloned()) {
+            self.note_answer(&key, listing.served(&key), now_ms);
+        }
+    }
+
+    /// Returns whether the site has answered a key in this way at a time or later.
+    pub(super) fn has_answered(&self, key: &str, id: Option<&str>, since_ms: u64) -> bool {
+        let Some(answers) = self.answers.get(key) else { return id.is_none() };
+        let first = answers.iter().rposition(|(from_ms, _)| *from_ms <= since_ms).unwrap_or(0);
+        answers[first..].iter().any(|(_, answer)| answer.as_deref() == id)
+    }
+}
+
+/// What is known of a table.
+#[derive(Default)]
+pub(super) struct TableHistory {
+    /// The serial number of the last commit that was acknowledged, while that one must stay.
+    pub(super) promised: Option<u64>,
+    /// The sites that have changed it since both were last seen to be equal.
+    pub(super) writers: BTreeSet<usize>,
+    /// Whether a commit was deleted since then. The manual lets such a table lose its unsent commits.
+    pub(super) has_lost_commits: bool,
+}
+
+/// What is known of a pair.
+#[derive(Default)]
+pub(super) struct History {
+    pub(super) sites: [SiteHistory; 2],
+    /// By id.
+    pub(super) written: BTreeMap<String, Written>,
+    /// How many writes and deletions were sent for each key, acknowledged or not.
+    pub(super) writes: BTreeMap<String, u64>,
+    /// The ids that clients have deleted.
+    pub(super) deleted_ids: BTreeSet<String>,
+    /// The keys that were erased, or of which a version or a delete marker was deleted by its id.
+    pub(super) changed_by_id: BTreeSet<String>,
+    /// The files whose absence from their tables an exemption has excused.
+    pub(super) excused_files: BTreeSet<String>,
+    /// By folder.
+    pub(super) tables: BTreeMap<&'static str, TableHistory>,
+    /// The time up to which the standby was called complete just after the last failback.
+    pub(super) handover_ms: Option<u64>,
+    last_serial: u64,
+}
+
+impl History {
+    /// Returns a number that no name and no commit has had.
+    pub(super) fn next_serial(&mut self) -> u64 {
+        self.last_serial += 1;
+        self.last_serial
+    }
+
+    pub(super) fn is_erased(&self, key: &str) -> bool {
+        self.sites.iter().any(|site| site.erased.contains(key))
+    }
+
+    /// Returns whether a key was written more than once, or deleted.
+    pub(super) fn is_rewritten(&self, key: &str) -> bool {
+        self.writes.get(key).is_some_and(|count| *count > 1)
+    }
+}

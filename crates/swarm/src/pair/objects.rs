@@ -1,0 +1,38 @@
+//! The work of clients on plain objects.
+
+use super::plan::ObjectWork;
+use super::sides::Pair;
+use crate::dice::Dice;
+
+/// The keys that are overwritten.
+const SHARED_KEYS: u64 = 3;
+/// What the keys begin with that are written only once.
+pub(super) const NEW_PREFIX: &str = "plain/new-";
+
+/// Returns the bytes of an object: most are stored with their metadata, and some in a stripe.
+pub(super) fn content(dice: &Dice) -> Option<bytes::Bytes> {
+    Some(dice.bytes(dice.pick([20, 20, 20, 9_000])).into())
+}
+
+/// Does one piece of work at a site that accepts writes. It ends at the first request that is not acknowledged.
+pub(super) async fn work(pair: &Pair, dice: &Dice, site: usize, work: ObjectWork) -> Option<()> {
+    let listing = pair.list(site).await?;
+    match work {
+        ObjectWork::Create => {
+            let serial = pair.history.borrow_mut().next_serial();
+            pair.write(site, &format!("{NEW_PREFIX}{serial}"), content(dice)).await
+        }
+        ObjectWork::Overwrite => {
+            pair.write(site, &format!("plain/key-{}", dice.below(SHARED_KEYS)), content(dice)).await
+        }
+        ObjectWork::Delete => pair.write(site, dice.choose(&listing.served_keys("plain/"))?, None).await,
+        ObjectWork::DeleteLatest => {
+            let key = dice.choose(&listing.keys("plain/"))?;
+            pair.delete_version(site, key, &listing.versions(key).first()?.id).await
+        }
+        ObjectWork::Erase => {
+            pair.erase(site, &[dice.choose(&listing.keys(NEW_PREFIX))?]).await;
+            Some(())
+        }
+    }
+}

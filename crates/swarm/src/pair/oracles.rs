@@ -1,0 +1,228 @@
+//! The oracles of two sites: the two promises of the manual's page on standby sites, whole tables, and what a return brings back.
+
+use super::history::Listing;
+use super::objects::NEW_PREFIX;
+use super::plan::{NAMES, TABLES};
+use super::sides::{Pair, Status};
+use super::tables::Table;
+use crate::findings::{Exemption, Oracle};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// By how much a cluster's time may differ from that of its clocks, in milliseconds.
+const CLOCK_SLACK_MS: u64 = 1_500;
+
+/// What an operator was told before a site took the writes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Warning {
+    /// The status listed a gap of data, or called the site not ready.
+    pub(super) has_gaps: bool,
+    /// The site's copy has not been complete since the sites were paired.
+    pub(super) is_first_copy: bool,
+}
+
+impl Pair {
+    /// Returns what is wrong with a site's tables: for each flaw its text, and the file if one is missing.
+    async fn flaws(&self, site: usize) -> Vec<(String, Option<String>)> {
+        let mut all = Vec::new();
+        let Some(listing) = self.list(site).await else { return all };
+        for folder in TABLES {
+            match (Table { pair: self, site, folder }).head(&listing).await {
+                Err(flaw) => all.push((flaw, None)),
+                Ok(None) => {}
+                Ok(Some((key, commit))) => {
+                    let history = self.history.borrow();
+                    let is_missing =
+                        |file: &String| listing.served(file).is_none() && !history.excused_files.contains(file);
+                    let missing = commit.files.into_iter().filter(is_missing);
+                    all.extend(missing.map(|file| (format!("{key} lacks {file}"), Some(file))));
+                }
+            }
+        }
+        all
+    }
+
+    /// Demands whole tables of a site if it accepts writes. `warning` is given only just after the site has taken them.
+    pub(super) async fn check_tables(&self, site: usize, warning: Warning) {
+        // The site may have become a standby, whose tables need not be whole, while they were read.
+        if self.flaws(site).await.is_empty() || !self.accepts_writes(site).await {
+            return;
+        }
+        let flaws = self.flaws(site).await;
+        if !self.accepts_writes(site).await {
+            return;
+        }
+        for (text, file) in flaws {
+            let exemption = file.as_ref().and_then(|file| {
+                let history = self.history.borrow();
+                match () {
+                    () if warning.has_gaps && history.changed_by_id.contains(file) => {
+                        Some(Exemption::TakenOverWithGaps)
+                    }
+                    () if warning.is_first_copy && history.is_rewritten(file) => Some(Exemption::FirstCopy),
+                    () => None,
+                }
+            });
+            match exemption.zip(file) {
+                Some((exemption, file)) => {
+                    self.excuse(exemption, &file);
+                    self.history.borrow_mut().excused_files.insert(file);
+                }
+                None => self.find(Oracle::Tables, format!("{} accepts writes, but {text}", NAMES[site])),
+            }
+        }
+    }
+
+    /// Returns the kinds of gap that could concern a key which the standby answers differently.
+    fn gaps_for(&self, standby: usize, listing: &Listing, key: &str) -> Vec<&'static str> {
+        let history = self.history.borrow();
+        let latest = listing.versions(key).first().map(|latest| latest.id.as_str());
+        let is_unsent = latest.is_some_and(|id| {
+            history.written.get(id).is_some_and(|it| it.site == standby)
+                && !history.written.get(id).is_some_and(|it| it.is_arrival_recorded)
+        });
+        let is_gone_there = history.changed_by_id.contains(key) || self.plan.has_rule && history.is_rewritten(key);
+        let kinds = [
+            ("unsent", is_unsent),
+            ("removed", is_gone_there && listing.served(key).is_some() || history.changed_by_id.contains(key)),
+            ("erased", history.sites[standby].erased.contains(key)),
+            ("conflict", !self.sides[standby].snapshots.borrow().is_empty()),
+            ("comparing", true),
+        ];
+        kinds.into_iter().filter(|(_, could)| *could).map(|(kind, _)| kind).collect()
+    }
+
+    /// The first promise: a standby answers each key as the active site did at the time that its status names, or later.
+    pub(super) async fn check_status(&self, standby: usize) -> Option<()> {
+        let active = 1 - standby;
+        let before = self.status(standby).await?;
+        let since_ms = self.complete_ms(standby, &before)? - CLOCK_SLACK_MS;
+        self.history.borrow_mut().sites[standby].has_been_complete = true;
+        let listing = self.list(standby).await?;
+        let after = self.status(standby).await.filter(|it| it.0["generation"] == before.0["generation"])?;
+        let theirs = self.list(active).await.unwrap_or_default();
+        self.count("judged statuses", 1);
+        let mut left = BTreeMap::new();
+        for key in BTreeSet::from_iter([listing.keys(""), theirs.keys("")].concat()) {
+            if self.history.borrow().sites[active].has_answered(key, listing.served(key), since_ms) {
+                continue;
+            }
+            let is_counted = self.gaps_for(standby, &listing, key).into_iter().any(|kind| {
+                let left = left.entry(kind).or_insert_with(|| before.counted(kind).max(after.counted(kind)));
+                left.checked_sub(1).inspect(|fewer| *left = *fewer).is_some()
+            });
+            if !is_counted {
+                let answers = format!("{:?} and not {:?}", listing.served(key), theirs.served(key));
+                let gaps = &after.0["gaps"];
+                self.find(
+                    Oracle::Claims,
+                    format!("{} answers {key} with {answers}; its gaps are {gaps}", NAMES[standby]),
+                );
+            }
+        }
+        self.note_agreement(&before, since_ms, [&listing, &theirs]);
+        Some(())
+    }
+
+    /// Notes what a status that is true tells of the versions and tables that both sites have.
+    fn note_agreement(&self, status: &Status, since_ms: u64, [one, other]: [&Listing; 2]) {
+        let history = &mut *self.history.borrow_mut();
+        for (id, written) in &mut history.written {
+            let has_arrived = history.sites.iter().all(|site| site.seen_ms.get(id).is_some_and(|ms| *ms < since_ms));
+            written.is_arrival_recorded |= has_arrived && status.counted("unsent") == 0;
+        }
+        for (folder, table) in history.tables.iter_mut().filter(|_| status.list("gaps").is_empty()) {
+            let is_settled = |key: &&str| {
+                let ids = [one, other].map(|it| it.versions(key).first().map(|latest| &latest.id));
+                let is_recorded = |id: &&String| history.written.get(*id).is_none_or(|it| it.is_arrival_recorded);
+                one.served(key) == other.served(key) && ids.iter().flatten().all(is_recorded)
+            };
+            if [one.keys(folder), other.keys(folder)].concat().iter().all(is_settled) {
+                table.writers.clear();
+                table.has_lost_commits = false;
+            }
+        }
+    }
+
+    /// The second promise: a site keeps each version that it has acknowledged, unless somebody has asked for its deletion.
+    pub(super) async fn check_versions(&self, site: usize, reads_bytes: bool) -> Option<()> {
+        let listing = self.list(site).await?;
+        let mut stored = Vec::new();
+        for (id, written) in self.history.borrow().written.iter().filter(|(_, it)| it.site == site) {
+            let history = self.history.borrow();
+            let key = &written.key;
+            let may_be_gone = history.deleted_ids.contains(id)
+                || history.is_erased(key)
+                || self.plan.has_rule && history.is_rewritten(key);
+            let Some(body) = written.body.clone().filter(|_| !may_be_gone) else { continue };
+            match listing.versions(key).iter().any(|it| it.id == *id) {
+                true => stored.push((key.clone(), id.clone(), body)),
+                false => self.find(Oracle::Data, format!("{} has lost the version {id} of {key}", NAMES[site])),
+            }
+        }
+        for (key, id, body) in stored.into_iter().filter(|_| reads_bytes) {
+            let answer = self.get(site, &key, &id).await;
+            if !answer.has_object() || answer.body != body {
+                self.find(Oracle::Data, format!("{} answers {id} of {key} with {}", NAMES[site], answer.summary()));
+            }
+        }
+        Some(())
+    }
+
+    /// Demands that a failback without gaps has changed answers only by versions that the other site has never had.
+    pub(super) async fn check_failback(&self, site: usize, before: &Listing) -> Option<()> {
+        let now = self.list(site).await?;
+        for key in BTreeSet::from_iter([now.keys(""), before.keys("")].concat()) {
+            let history = self.history.borrow();
+            let answer = now.served(key);
+            if answer == before.served(key)
+                || answer.is_some_and(|id| !history.sites[1 - site].seen_ms.contains_key(id))
+            {
+                continue;
+            }
+            match answer.and_then(|id| history.written.get(id)) {
+                Some(written) if written.site == site && !written.is_arrival_recorded => {
+                    self.excuse(Exemption::ArrivalUnrecorded, key)
+                }
+                _ => {
+                    let answers = format!("{answer:?} and no longer {:?}", before.served(key));
+                    self.find(Oracle::Return, format!("after the failback to {}, {key} has {answers}", NAMES[site]));
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Demands of the active site, once both have sent everything, the new objects and the commits that nobody has contested.
+    pub(super) async fn check_returned(&self, site: usize) -> Option<()> {
+        let listing = self.list(site).await?;
+        for folder in TABLES {
+            let head = (Table { pair: self, site, folder }).head(&listing).await.ok().flatten();
+            let promised = self.history.borrow().tables.get(folder).and_then(|table| table.promised);
+            if promised > head.map(|(_, commit)| commit.serial) {
+                self.find(
+                    Oracle::Return,
+                    format!("{folder} lacks the commit {promised:?}, which no site has contested"),
+                );
+            }
+        }
+        let history = self.history.borrow();
+        for (id, written) in history.written.iter().filter(|(_, it)| it.key.starts_with(NEW_PREFIX)) {
+            let key = &written.key;
+            if !history.is_rewritten(key) && !history.changed_by_id.contains(key) && listing.served(key) != Some(id) {
+                self.find(Oracle::Return, format!("{key} has not come back to {}", NAMES[site]));
+            }
+        }
+        Some(())
+    }
+
+    /// Demands that a site stores no version of a key that either operator has erased.
+    pub(super) async fn check_erased(&self, site: usize) -> Option<()> {
+        let listing = self.list(site).await?;
+        for key in listing.keys("").into_iter().filter(|key| self.history.borrow().is_erased(key)) {
+            if listing.versions(key).iter().any(|version| !version.is_marker) {
+                self.find(Oracle::Erasure, format!("{} still stores the erased {key}", NAMES[site]));
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,283 @@
+//! The plan of a run of two sites: some episodes, each with a trouble, a failover, work at both sites, a return and an ending.
+
+use super::line::Trouble;
+use crate::dice::Dice;
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+
+/// The seeds whose runs have two sites.
+pub const PAIR_SEEDS: Range<u64> = 2_000_000_000..3_000_000_000;
+/// The names of the sites. The first one is the source at first.
+pub(super) const NAMES: [&str; 2] = ["hanoi", "saigon"];
+/// The folders of the toy tables.
+pub(super) const TABLES: [&str; 3] = ["delta/", "ice/", "db/log/"];
+
+/// What a client does to a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TableWork {
+    Append,
+    /// Replaces all files by one.
+    Compact,
+    /// Puts delete markers over the files that the table does not use.
+    Vacuum,
+    /// Deletes the noncurrent versions of files by their ids.
+    Purge,
+    /// Deletes all commits but the newest.
+    TrimLog,
+    /// Deletes the table, and makes another one in its place.
+    Recreate,
+    /// Undeletes a file, and commits it again.
+    Restore,
+    /// Compacts the table, and erases the files that it does not use.
+    Erase,
+}
+
+/// What a client does to a plain object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ObjectWork {
+    /// Writes a key that was never used.
+    Create,
+    Overwrite,
+    Delete,
+    /// Deletes the latest version or delete marker by its id.
+    DeleteLatest,
+    Erase,
+}
+
+/// One step. Sites and tables are named by their places in [`NAMES`] and [`TABLES`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Table {
+        site: usize,
+        table: usize,
+        work: TableWork,
+    },
+    Object {
+        site: usize,
+        work: ObjectWork,
+    },
+    Wait(Duration),
+    /// Waits a while until the standby has everything.
+    CatchUp,
+    /// Sets the line by which a site calls the other.
+    Line {
+        from: usize,
+        trouble: Trouble,
+    },
+    /// Cuts the power of a whole site.
+    Lose(usize),
+    /// Starts a site that is lost.
+    Start(usize),
+    /// Cuts the power of a site's gateway or voter, and starts it again.
+    Crash {
+        site: usize,
+        is_gateway: bool,
+    },
+    /// Waits a while until a site calls itself the standby.
+    AwaitFollowing(usize),
+    FailOver(usize),
+    FailBack {
+        site: usize,
+        may_leave_gaps: bool,
+    },
+    /// Pastes the `site accept` of each waiting change.
+    Accept(usize),
+    Unpair(usize),
+    Pair {
+        source: usize,
+    },
+    Split(usize),
+    Snapshot(usize),
+}
+
+/// Everything that a run of two sites consists of.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PairPlan {
+    pub(super) seed: u64,
+    /// By how many milliseconds each site's clocks are ahead.
+    pub(super) skews_ms: [u64; 2],
+    /// Whether a lifecycle rule deletes noncurrent versions and lone delete markers after a day.
+    pub(super) has_rule: bool,
+    /// The steps with their numbers.
+    pub(super) steps: Vec<(usize, Step)>,
+}
+
+/// Draws steps. It knows which site should be active, but not whether the steps will succeed.
+struct Author {
+    dice: Dice,
+    steps: Vec<Step>,
+    active: usize,
+    /// The kinds of work that this run draws. Few kinds meet each other more often.
+    table_work: Vec<TableWork>,
+}
+
+impl PairPlan {
+    /// Draws the plan of a seed.
+    pub fn draw(seed: u64) -> PairPlan {
+        use TableWork::*;
+        let dice = Dice::new(seed, 0);
+        let mut skews_ms = [0; 2];
+        skews_ms[dice.below(2) as usize] = dice.pick([0, 0, 2_000, 30_000, 200_000]);
+        let has_rule = !dice.one_in(3);
+        let mut table_work = vec![Append, Append, Append, Compact, Compact, Vacuum, Vacuum];
+        table_work.extend([Purge, TrimLog, Recreate, Restore, Erase, Erase].into_iter().filter(|_| dice.one_in(3)));
+        let mut author = Author { dice, steps: Vec::new(), active: 0, table_work };
+        for _ in 0..author.dice.within(1..4) {
+            author.episode();
+        }
+        PairPlan { seed, skews_ms, has_rule, steps: author.steps.into_iter().enumerate().collect() }
+    }
+
+    /// Returns the numbers of its steps.
+    pub fn step_numbers(&self) -> Vec<usize> {
+        self.steps.iter().map(|(number, _)| *number).collect()
+    }
+
+    /// Removes the steps with these numbers.
+    pub fn leave_out(&mut self, numbers: &[usize]) {
+        self.steps.retain(|(number, _)| !numbers.contains(number));
+    }
+}
+
+impl Author {
+    fn maybe(&mut self, one_in: u64, step: Step) {
+        self.steps.extend(self.dice.one_in(one_in).then_some(step));
+    }
+
+    /// Adds a pause that lasts a moment, a few rounds of the pair, or some days of the lifecycle rule.
+    fn pause(&mut self) {
+        let ms = self.dice.pick([0..100, 100..1_500, 1_500..6_000, 9_000..16_000]);
+        self.steps.push(Step::Wait(Duration::from_millis(self.dice.within(ms))));
+    }
+
+    fn work(&mut self, site: usize, count: Range<u64>) {
+        use ObjectWork::*;
+        for _ in 0..self.dice.within(count) {
+            let table = self.dice.pick([0, 0, 1, 1, 2]);
+            let work = self.dice.choose(&self.table_work).expect("every run appends");
+            match self.dice.below(20) {
+                0..13 => {
+                    self.steps.push(Step::Table { site, table, work });
+                    if work == TableWork::Compact {
+                        self.maybe(2, Step::Table { site, table, work: TableWork::Vacuum });
+                    }
+                }
+                13..18 => {
+                    let work =
+                        self.dice.pick([Create, Create, Overwrite, Overwrite, Delete, Delete, DeleteLatest, Erase]);
+                    self.steps.push(Step::Object { site, work });
+                }
+                _ => self.aside(),
+            }
+        }
+    }
+
+    /// Adds something that may happen at any time and at either site.
+    fn aside(&mut self) {
+        let site = self.dice.below(2) as usize;
+        match self.dice.below(8) {
+            0 | 1 => self.steps.push(Step::Crash { site, is_gateway: self.dice.one_in(2) }),
+            2 => self.steps.push(Step::Split(site)),
+            3 => self.steps.push(Step::Snapshot(site)),
+            4 => self.steps.push(Step::Accept(site)),
+            _ => self.pause(),
+        }
+    }
+
+    fn lines(&mut self, from_active: Trouble, from_standby: Trouble) {
+        self.steps.push(Step::Line { from: self.active, trouble: from_active });
+        self.steps.push(Step::Line { from: 1 - self.active, trouble: from_standby });
+    }
+
+    /// Adds a trouble, unsent work, a failover, and work at both sites.
+    fn part(&mut self) {
+        use Trouble::*;
+        let old = self.active;
+        let trouble = self.dice.pick([Cut, Cut, Cut, HoldsReplicas, HoldsReplicas, Slow, LosesAnswers, None]);
+        self.lines(trouble, self.dice.pick([Cut, None]));
+        self.work(old, 1..7);
+        self.pause();
+        self.lines(Cut, Cut);
+        self.maybe(2, Step::Lose(old));
+        self.active = 1 - old;
+        self.steps.push(Step::FailOver(self.active));
+        self.maybe(2, Step::Accept(self.active));
+        self.work(self.active, 0..5);
+        self.work(old, 0..3);
+        self.steps.push(Step::Start(old));
+        self.pause();
+    }
+
+    /// Lets the standby follow again, with a line that may still be in trouble.
+    fn reunite(&mut self) {
+        use Trouble::*;
+        let standby = 1 - self.active;
+        self.lines(self.dice.pick([None, None, None, Slow, HoldsReplicas, Cut]), None);
+        self.steps.push(Step::AwaitFollowing(standby));
+        if self.dice.one_in(2) {
+            self.pause();
+        }
+        self.maybe(3, Step::Line { from: standby, trouble: Cut });
+        self.work(self.active, 0..3);
+        self.pause();
+    }
+
+    fn pair_again(&mut self) {
+        self.steps.extend([Step::Unpair(0), Step::Unpair(1)]);
+        self.work(self.active, 1..6);
+        self.work(1 - self.active, 0..4);
+        self.pause();
+        self.active = if self.dice.one_in(4) { 1 - self.active } else { self.active };
+        self.lines(self.dice.pick([Trouble::None, Trouble::Slow]), Trouble::None);
+        self.steps.push(Step::Pair { source: self.active });
+        self.work(self.active, 0..3);
+        self.pause();
+    }
+
+    fn episode(&mut self) {
+        self.work(self.active, 1..6);
+        if !self.dice.one_in(6) {
+            self.steps.push(Step::CatchUp);
+        }
+        self.part();
+        match self.dice.below(8) {
+            0 => self.pair_again(),
+            1 | 2 => {
+                self.reunite();
+                self.pair_again();
+            }
+            _ => self.reunite(),
+        }
+        let standby = 1 - self.active;
+        match self.dice.below(6) {
+            0 | 1 => {
+                self.maybe(2, Step::Lose(self.active));
+                self.steps.push(Step::FailOver(standby));
+                self.work(standby, 0..4);
+                self.steps.push(Step::Start(self.active));
+                self.active = standby;
+                self.reunite();
+            }
+            2..5 => {
+                self.lines(Trouble::None, Trouble::None);
+                self.steps.push(Step::CatchUp);
+                self.maybe(2, Step::Accept(standby));
+                self.work(self.active, 0..3);
+                self.steps.push(Step::FailBack { site: standby, may_leave_gaps: self.dice.one_in(2) });
+                self.active = standby;
+            }
+            _ => {}
+        }
+        self.lines(Trouble::None, Trouble::None);
+    }
+}
+
+impl fmt::Display for PairPlan {
+    fn fmt(&self, out: &mut fmt::Formatter) -> fmt::Result {
+        let rule = if self.has_rule { "a" } else { "no" };
+        writeln!(out, "seed {}: the sites {NAMES:?}, with the tables {TABLES:?} and {rule} lifecycle rule", self.seed)?;
+        writeln!(out, "  their clocks are {:?} ms ahead", self.skews_ms)?;
+        self.steps.iter().try_for_each(|(number, step)| writeln!(out, "  step {number}: {step:?}"))
+    }
+}

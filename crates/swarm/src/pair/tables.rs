@@ -1,0 +1,168 @@
+//! Toy tables. A commit lists all files of its table, and names the commit before it.
+//!
+//! One kind has numbered commits in `_delta_log/`, as Delta has. The other has commits with random names and a pointer to the
+//! newest, as Iceberg has.
+
+use super::history::Listing;
+use super::objects::content;
+use super::plan::TableWork;
+use super::sides::Pair;
+use crate::dice::Dice;
+use serde::{Deserialize, Serialize};
+
+/// The content of a commit.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Commit {
+    /// Differs from that of every other commit of the run, and is greater for a later one.
+    pub(super) serial: u64,
+    /// Its place in its table's log.
+    number: u64,
+    /// The serial number of the commit before it.
+    parent: Option<u64>,
+    pub(super) files: Vec<String>,
+}
+
+/// A table at one site.
+pub(super) struct Table<'a> {
+    pub(super) pair: &'a Pair,
+    pub(super) site: usize,
+    pub(super) folder: &'static str,
+}
+
+impl Table<'_> {
+    fn has_pointer(&self) -> bool {
+        self.folder == "ice/"
+    }
+
+    fn log(&self) -> String {
+        format!("{}{}", self.folder, if self.has_pointer() { "metadata/" } else { "_delta_log/" })
+    }
+
+    fn pointer(&self) -> String {
+        format!("{}version-hint.text", self.log())
+    }
+
+    fn data(&self) -> String {
+        format!("{}data/", self.folder)
+    }
+
+    /// Reads a key's current object. A version never changes, so one that its writer knows is not read again.
+    async fn read(&self, listing: &Listing, key: &str) -> Result<bytes::Bytes, String> {
+        let id = listing.served(key).ok_or_else(|| format!("{key} is missing"))?;
+        if let Some(body) = self.pair.history.borrow().written.get(id).and_then(|it| it.body.clone()) {
+            return Ok(body);
+        }
+        let answer = self.pair.get(self.site, key, id).await;
+        if answer.has_object() { Ok(answer.body) } else { Err(format!("{key} gets {}", answer.summary())) }
+    }
+
+    async fn read_commit(&self, listing: &Listing, key: &str) -> Result<Commit, String> {
+        serde_json::from_slice(&self.read(listing, key).await?).map_err(|_| format!("{key} is no commit"))
+    }
+
+    /// Returns the newest commit with its key, or why a reader can't make sense of the log.
+    pub(super) async fn head(&self, listing: &Listing) -> Result<Option<(String, Commit)>, String> {
+        if self.has_pointer() {
+            if listing.served(&self.pointer()).is_none() {
+                return Ok(None);
+            }
+            let key = String::from_utf8_lossy(&self.read(listing, &self.pointer()).await?).into_owned();
+            return self.read_commit(listing, &key).await.map(|commit| Some((key, commit)));
+        }
+        let mut head: Option<(String, Commit)> = None;
+        for key in listing.served_keys(&self.log()) {
+            let commit = self.read_commit(listing, key).await?;
+            if let Some((before, _)) = head.filter(|(_, before)| commit.parent != Some(before.serial)) {
+                return Err(format!("{key} does not follow {before}"));
+            }
+            head = Some((key.into(), commit));
+        }
+        Ok(head)
+    }
+
+    /// Writes a new file, and a commit that has it beside the files that are kept.
+    async fn commit(&self, dice: &Dice, parent: Option<&Commit>, mut files: Vec<String>) -> Option<Commit> {
+        let Table { pair, site, folder } = *self;
+        let serial = pair.history.borrow_mut().next_serial();
+        let file = format!("{}{serial}.parquet", self.data());
+        pair.write(site, &file, content(dice)).await?;
+        files.push(file);
+        let number = parent.map_or(0, |parent| parent.number + 1);
+        let commit = Commit { serial, number, parent: parent.map(|parent| parent.serial), files };
+        let key = match self.has_pointer() {
+            true => format!("{}{number:05}-{serial}.metadata.json", self.log()),
+            false => format!("{}{number:05}.json", self.log()),
+        };
+        pair.write(site, &key, Some(serde_json::to_vec(&commit).expect("a commit is plain data").into())).await?;
+        if self.has_pointer() {
+            pair.write(site, &self.pointer(), Some(key.into())).await?;
+        }
+        let mut history = pair.history.borrow_mut();
+        let table = history.tables.entry(folder).or_default();
+        table.promised = (table.writers.len() == 1 && !table.has_lost_commits).then_some(serial);
+        Some(commit)
+    }
+
+    async fn delete(&self, keys: impl IntoIterator<Item = &str>) -> Option<()> {
+        for key in keys {
+            self.pair.write(self.site, key, None).await?;
+        }
+        Some(())
+    }
+
+    /// Notes that this site changes the table. Once both have, either one's commits may lose.
+    fn note_writer(&self, work: TableWork) {
+        let mut history = self.pair.history.borrow_mut();
+        let table = history.tables.entry(self.folder).or_default();
+        table.writers.insert(self.site);
+        table.has_lost_commits |= matches!(work, TableWork::TrimLog | TableWork::Recreate);
+        table.promised = table.promised.filter(|_| table.writers.len() == 1 && !table.has_lost_commits);
+    }
+
+    /// Does one piece of work at a site that accepts writes. It ends at the first request that is not acknowledged.
+    pub(super) async fn work(&self, dice: &Dice, work: TableWork) -> Option<()> {
+        let Table { pair, site, .. } = *self;
+        let listing = pair.list(site).await?;
+        let head = self.head(&listing).await.ok()?;
+        self.note_writer(work);
+        let Some((head_key, head)) = head else { return self.commit(dice, None, Vec::new()).await.map(drop) };
+        let files = listing.keys(&self.data());
+        let unused = Vec::from_iter(files.iter().copied().filter(|key| !head.files.iter().any(|it| it == key)));
+        let log = listing.served_keys(&self.log());
+        match work {
+            TableWork::Append => self.commit(dice, Some(&head), head.files.clone()).await.map(drop),
+            TableWork::Compact => self.commit(dice, Some(&head), Vec::new()).await.map(drop),
+            TableWork::Vacuum => self.delete(unused.into_iter().filter(|key| listing.served(key).is_some())).await,
+            TableWork::Purge => {
+                for key in unused.into_iter().filter(|key| listing.served(key).is_none()) {
+                    for version in listing.versions(key).iter().filter(|it| !it.is_marker) {
+                        pair.delete_version(site, key, &version.id).await?;
+                    }
+                }
+                Some(())
+            }
+            TableWork::TrimLog => {
+                self.delete(log.into_iter().filter(|key| *key != head_key && *key != self.pointer())).await
+            }
+            TableWork::Recreate => {
+                // The pointer goes first and the files last, so that no reader finds a commit without its files.
+                let (pointers, commits): (Vec<&str>, Vec<&str>) = log.iter().partition(|key| **key == self.pointer());
+                self.delete([pointers, commits, listing.served_keys(&self.data())].concat()).await?;
+                self.commit(dice, None, Vec::new()).await.map(drop)
+            }
+            TableWork::Restore => {
+                let is_deleted =
+                    |key: &&str| matches!(listing.versions(key), [top, below] if top.is_marker && !below.is_marker);
+                let key = dice.choose(&Vec::from_iter(unused.into_iter().filter(is_deleted)))?;
+                pair.delete_version(site, key, &listing.versions(key)[0].id).await?;
+                pair.list(site).await?.served(key)?;
+                self.commit(dice, Some(&head), [head.files.clone(), vec![key.into()]].concat()).await.map(drop)
+            }
+            TableWork::Erase => {
+                self.commit(dice, Some(&head), Vec::new()).await?;
+                pair.erase(site, &files).await;
+                Some(())
+            }
+        }
+    }
+}
