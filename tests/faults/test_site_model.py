@@ -1,6 +1,7 @@
 """A pair of sites against a model: each seed draws other steps, and both promises of `site_model.py` are checked after each one.
 
-PLINTH_SEEDS=21-40 runs other seeds, PLINTH_ROUNDS=3 longer ones, and PLINTH_STEPS=erase,fail_over only some steps.
+The search is left to `make swarm-sites`, so only one short seed runs by default. PLINTH_SEEDS=21-40 adds seeds, PLINTH_ROUNDS=3 makes
+them longer, and PLINTH_STEPS=erase,fail_over draws only some steps.
 """
 
 import os
@@ -17,8 +18,9 @@ STEPS = """
     fail_over fail_over fail_back interrupt_failback pair_again pack pack
 """
 STEPS = os.environ.get("PLINTH_STEPS", STEPS).replace(",", " ").split()
-SEEDS = [int(it) for it in os.environ.get("PLINTH_SEEDS", "1-3").split("-")]
-RUNS = [pytest.param(0, 3, id="short"), *(pytest.param(it, 7, id=str(it)) for it in range(SEEDS[0], SEEDS[-1] + 1))]
+ENDS = [int(it) for it in os.environ.get("PLINTH_SEEDS", "").split("-") if it]
+SEEDS = range(ENDS[0], ENDS[-1] + 1) if ENDS else []
+RUNS = [pytest.param(0, 3, id="short"), *(pytest.param(it, 7, id=str(it)) for it in SEEDS)]
 
 
 def plan(draw, count):

@@ -1,4 +1,4 @@
-"""Pairs of sites with the release of feature level 19, whose program PLINTH_OLD is."""
+"""Pairs of sites with an earlier release from feature level 19 on, whose program PLINTH_OLD is."""
 
 import os
 
@@ -24,7 +24,7 @@ from site_mishaps import (
 OLD = os.environ.get("PLINTH_OLD")
 pytestmark = [
     pytest.mark.seconds(45),
-    pytest.mark.skipif(not OLD or level_of(OLD) != 19, reason="needs an earlier version of level 19: make faults PLINTH_OLD=PROGRAM"),
+    pytest.mark.skipif(not OLD or level_of(OLD) < 19, reason="needs an earlier version from level 19 on: make faults PLINTH_OLD=PROGRAM"),
 ]
 
 
@@ -60,7 +60,8 @@ class TestMixedPair:
         old, new = sorted(pair.sites, key=lambda site: site.name == first)
         new.upgrade(plinth)
         write_and_compare(hanoi, saigon, 0)
-        assert [gap["is_loss"] for gap in release_gaps(new.sees(release_gaps, "the other's release is a gap"))] == [False]
+        if level_of(OLD) == 19:
+            assert [gap["is_loss"] for gap in release_gaps(new.sees(release_gaps, "the other's release is a gap"))] == [False]
         hanoi.cluster.kill_all()
         saigon.fail_over()
         hanoi.start()
@@ -78,6 +79,7 @@ class TestMixedPair:
         write_and_compare(*new_pair(**{old: OLD}).begin({"before": b"before"}), 0)
 
 
+@pytest.mark.skipif(bool(OLD) and level_of(OLD) != 19, reason="needs an earlier version of level 19: make faults PLINTH_OLD=PROGRAM")
 class TestUpgradedPair:
     client = "a pair that the earlier release has left stuck"
 

@@ -1,7 +1,7 @@
 //! `plinth site`: a pair of clusters, of which one follows the other's accounts.
 
 pub mod answers;
-pub(crate) mod changes;
+pub mod changes;
 pub(crate) mod drill;
 pub(crate) mod moves;
 pub(crate) mod pairing;

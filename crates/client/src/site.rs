@@ -19,10 +19,11 @@ use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::secrets::split_version;
 use plinth_protocol::meta::{IamCommand, Outcome, Query, RefusalKind, Reply};
 use plinth_protocol::object::{BucketRow, BucketState};
-use plinth_protocol::replication::{CopiesPage, CopiesQuery, CopyEntry, CopyQueue, Lane, ReplicationChange};
+use plinth_protocol::replication::{CopyQueue, ReplicationChange};
 use plinth_protocol::site::SiteRow;
 use plinth_protocol::site::state::{SiteReport, SiteView};
 use plinth_protocol::{Failure, FailureKind, GROUP_SYSTEM, GroupId};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -61,41 +62,6 @@ impl Client {
         Ok(all)
     }
 
-    /// Returns the table commits of a queue that the peer lacks, at a site that has failed over since it asked the peer.
-    /// A gateway must compare them with the peer's commits before their bucket takes writes.
-    pub async fn contested_commits(
-        &self,
-        site: &SiteRow,
-        group: GroupId,
-        queue: &CopyQueue,
-    ) -> Result<Vec<CopyEntry>, Failure> {
-        let mut all = Vec::new();
-        for lane in [Lane::Commits, Lane::Trailing] {
-            if !self.checks_site_keys() || queue.count(lane).versions == 0 {
-                continue;
-            }
-            let page = |after| {
-                self.copies(
-                    group,
-                    CopiesQuery { queue: queue.name.clone(), lane, after },
-                    Instant::now() + ANSWER_TIME_MAX,
-                )
-            };
-            let mut after = None;
-            while let CopiesPage { entries, last: Some(last) } = page(after).await? {
-                // A standby queues a commit again only after the peer has said that it lacks the commit.
-                let is_contested = |entry: &CopyEntry| {
-                    entry.is_stale(site.position.fence)
-                        && entry.from == Some(Lane::Old)
-                        && entry.table_scope().is_some()
-                };
-                all.extend(entries.into_iter().filter(is_contested));
-                after = Some(last);
-            }
-        }
-        Ok(all)
-    }
-
     /// Returns the date of the system group's time in milliseconds since 1970, or the clock's until that is known.
     pub fn system_ms(&self) -> u64 {
         self.group_date_ms(GROUP_SYSTEM).unwrap_or_else(|| self.now().millis())
@@ -124,20 +90,41 @@ impl Client {
         Ok(Zeroizing::new(secret::unwrap(key.expose(), &site.wrapped_secret)?))
     }
 
-    /// Updates the buckets of a pair, in every shard, to match the site's position. Returns the number of the pair's
-    /// buckets.
-    pub async fn align_buckets(&self, site: &SiteRow) -> Result<usize, Failure> {
-        let (count, rows) = self.unaligned_buckets(site).await?;
-        self.join_buckets(site, &rows).await.map(|()| count)
+    /// Returns the buckets of a pair.
+    pub async fn paired_buckets(&self, site: &SiteRow) -> Result<Vec<BucketRow>, Failure> {
+        self.all_buckets(None).filter(|row| site.has(&row.owner) && row.rules().site_rule().is_some()).await
     }
 
-    /// Returns the number of the pair's buckets, and those of them that don't match the site's position.
+    /// Returns the number of the pair's buckets, and those of them that don't match the site's position. At a site that leads,
+    /// those include the buckets that have not finished their return.
     pub async fn unaligned_buckets(&self, site: &SiteRow) -> Result<(usize, Vec<BucketRow>), Failure> {
-        let is_of_pair = |row: &BucketRow| site.has(&row.owner) && row.rules().site_rule().is_some();
-        let mut rows = self.all_buckets(None).filter(is_of_pair).await?;
+        let mut rows = self.paired_buckets(site).await?;
         let count = rows.len();
-        rows.retain(|row| row.state == BucketState::Active && (row.unsettled || !site.is_obeyed_by(row.rules())));
+        let is_aligned = |row: &BucketRow| {
+            let is_returning = site.position.role.leads() && row.rules().rewind.is_some();
+            !row.unsettled && site.is_obeyed_by(row.rules()) && !is_returning
+        };
+        rows.retain(|row| row.state == BucketState::Active && !is_aligned(row));
         Ok((count, rows))
+    }
+
+    /// Takes those buckets out of `rows` that must not take the writes of a failover before a gateway has judged their unsent
+    /// changes, although they have no mark which would see to that. There are none from feature level 22 on.
+    pub async fn take_unmarked_returns(
+        &self,
+        site: &SiteRow,
+        rows: &mut Vec<BucketRow>,
+    ) -> Result<Vec<BucketRow>, Failure> {
+        let is_taking_over = |row: &BucketRow| {
+            let standing = row.rules().standing();
+            site.position.role.leads() && standing.is_standby && standing.generation < site.position.fence
+        };
+        if !self.checks_site_keys() || self.has_feature(Feature::Rewinds) || !rows.iter().any(is_taking_over) {
+            return Ok(Vec::new());
+        }
+        let queues = self.site_queues().await?;
+        let unsent = BTreeSet::from_iter(queues.iter().filter(|(_, it)| it.has_unsent()).map(|(_, it)| it.name.bucket));
+        Ok(rows.extract_if(.., |row| is_taking_over(row) && unsent.contains(&row.bucket)).collect())
     }
 
     /// Makes buckets a part of a pair, at the site's position.

@@ -101,7 +101,9 @@ async fn perform(inner: &Inner, site: &SiteRow, call: SiteCall) -> Result<Vec<u8
                 .to_wire()
         }
         SiteCall::Compare((bucket, versions)) if versions.len() <= COPIES_MAX => {
-            match paired_bucket(client, site, &bucket).await? {
+            // After pairing again, the standby may ask before the bucket has joined the new pair here.
+            let row = client.bucket_now(&bucket).await?;
+            match row.filter(|row| site.has(&row.owner) && row.rules().may_have_been_paired()) {
                 Some(row) => client.compare_versions(row.bucket, &versions).await?.to_wire(),
                 None => vec![Likeness::Missing; versions.len()].to_wire(),
             }
@@ -149,14 +151,11 @@ async fn greet(client: &Client, site: &SiteRow, theirs: Position, progress: Site
     })
 }
 
-async fn paired_bucket(client: &Client, site: &SiteRow, name: &str) -> Result<Option<BucketRow>, Failure> {
-    let row = client.bucket_now(name).await?.filter(|row| site.has(&row.owner) && row.rules().site_rule().is_some());
-    Ok(row.map(|row| BucketRow::clone(&row)))
-}
-
 /// Returns a bucket of the pair, for the calls that only a standby serves. Fails if this site leads.
 async fn followed_bucket(client: &Client, site: &SiteRow, name: &str) -> Result<BucketRow, Failure> {
-    let row = paired_bucket(client, site, name).await?.filter(|_| !site.position.role.leads());
+    let follows =
+        |row: &BucketRow| site.has(&row.owner) && row.rules().site_rule().is_some() && !site.position.role.leads();
+    let row = client.bucket_now(name).await?.map(|row| BucketRow::clone(&row)).filter(follows);
     row.ok_or_else(|| conflict(format!("no bucket {name} follows the caller here")))
 }
 

@@ -65,7 +65,7 @@ pub fn workers(day_ms: u64, census: census::CensusLimits) -> Vec<Box<dyn Worker>
         Box::new(census::CensusWorker { limits: census }),
         Box::new(RepackWorker),
         Box::new(EncryptWorker),
-        Box::new(replication::ResyncWorker),
+        Box::new(site::ResyncAndLeave),
         Box::new(PackWorker { day_ms }),
         Box::new(CloneWorker),
         Box::new(RecoverWorker),

@@ -8,6 +8,7 @@
 mod judge;
 mod parts;
 mod transitions;
+mod warehouses;
 
 use crate::bucket_scan::{self, META_TIMEOUT, Stop};
 use crate::runner::{Daily, Next, Parts, Progress, Step, Worker};
@@ -16,7 +17,7 @@ use futures_util::future::BoxFuture;
 use judge::Judge;
 use plinth_client::Client;
 use plinth_protocol::bucket::DocumentKind;
-use plinth_protocol::bucket::lifecycle::{BucketScanCursor, PartBound, UNMOVED_TEXT};
+use plinth_protocol::bucket::lifecycle::{BucketScanCursor, PartBound, UNMOVED_TEXT, WAREHOUSES_TEXT};
 use plinth_protocol::bucket::lifecycle::{
     JudgedVersion, Lifecycle, LifecycleCursor, LifecyclePlace, LifecycleRule, Transition,
 };
@@ -167,7 +168,7 @@ impl LifecycleWorker {
                 *place = LifecyclePlace { at_uploads: true, changes: place.changes, ..LifecyclePlace::default() };
                 Ok(Page::More)
             }
-            (None, true) => Ok(Page::Last),
+            (None, true) => warehouses::note(client, bucket, &lifecycle, cursor).await.map(|()| Page::Last),
         }
     }
 }
@@ -199,6 +200,9 @@ fn result(cursor: &LifecycleCursor) -> String {
     }
     if cursor.unsteady > 0 {
         text += &format!("; {} buckets wait for the next job: their shard kept refusing, see the log", cursor.unsteady);
+    }
+    if let Some(names) = &cursor.warehouses {
+        text += &format!("; {WAREHOUSES_TEXT}{}", names.join(", "));
     }
     text
 }
@@ -267,7 +271,7 @@ impl Pass<'_> {
         );
         judge.calendar = self.calendar.clone();
         judge.has_versions = self.bucket.rules().versioning.is_some();
-        judge.keeps_current = self.bucket.rules().is_site_standby()
+        judge.keeps_current = (self.bucket.rules().is_site_standby() || self.bucket.rules().rewind.is_some())
             && self.client.checks_site_keys()
             && *self.lifecycle != Lifecycle::emptying();
         let (objects, is_cut) = judge_page(&mut judge, page.entries).await;

@@ -9,7 +9,7 @@
 //! | active | `leading` | sends the accounts, compares keys with the standby (`checks`, `current`), and works out the `progress` |
 //! | active | `drill` | compares both sites for an operator |
 //! | standby | `following` | reports its own gaps, and carries out the deletions that its operator has accepted |
-//! | standby | `unsent`, `tables` | handles the versions that the site had not replicated when its peer took over |
+//! | standby | `rewind`, `unsent`, `tables` | handles the versions that the site had not replicated when its peer took over |
 //!
 //! All this work is cancelled and restarted whenever the pair's row changes. So each module can treat the site's
 //! position as constant.
@@ -22,12 +22,14 @@ mod leading;
 mod peer;
 mod progress;
 mod queue;
+mod rewind;
 mod rounds;
 mod tables;
 mod unsent;
 
 pub use peer::SiteSettings;
 pub use progress::queue_gaps;
+pub use rewind::ResyncAndLeave;
 
 use futures_util::future::BoxFuture;
 use peer::Peer;
@@ -46,13 +48,13 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 pub fn serve(client: Client, settings: SiteSettings) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut site: Option<SiteRow> = None;
-        let mut reviewed = unsent::Reviewed::default();
+        let mut memory = rewind::Memory::default();
         loop {
             let working = async {
                 match &site {
                     Some(site) => {
                         tokio::select! {
-                            () = work(&client, site, &settings, &mut reviewed) => {}
+                            () = work(&client, site, &settings, &mut memory) => {}
                             () = rounds::keep_deadline(&client, site) => {}
                         }
                     }
@@ -82,7 +84,7 @@ async fn changed(client: &Client, old: Option<&SiteRow>) -> Option<SiteRow> {
 }
 
 /// Does this gateway's work for one version of the pair's row. It returns only if the peer's settings are unusable.
-async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings, reviewed: &mut unsent::Reviewed) {
+async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings, memory: &mut rewind::Memory) {
     let peer = match Peer::open(client, site, settings).await {
         Ok(peer) => peer,
         Err(error) => {
@@ -101,5 +103,5 @@ async fn work(client: &Client, site: &SiteRow, settings: &SiteSettings, reviewed
             tokio::join!(crate::replication::send(client, &targets, &settings.location), drill::run(&peer));
         }
     };
-    tokio::join!(rounds::run(&peer, reviewed), leading);
+    tokio::join!(rounds::run(&peer, memory), leading);
 }

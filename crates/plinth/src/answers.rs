@@ -66,6 +66,8 @@ pub struct Warehouse {
     pub created: bool,
     /// Whether the bucket's policy keeps all but the account's root from writing the index.
     pub protected: bool,
+    /// The lifecycle rules that would expire the files of tables, or why the rules could not be read.
+    pub warnings: Vec<String>,
 }
 
 /// An Iceberg table or view. The totals are those that its last writer has stated, and absent if it has stated none.
@@ -102,6 +104,8 @@ pub struct TableList {
 #[derive(Serialize, JsonSchema)]
 pub struct TableCheckList {
     pub items: Vec<TableCheck>,
+    /// The lifecycle rules that would expire the files of tables, or why the rules could not be read.
+    pub warnings: Vec<String>,
 }
 
 /// What the check of a table or a view has found. The counts are absent if a manifest or the metadata can't be read.

@@ -58,6 +58,10 @@ record! {
         133 => senders: Option<Box<Senders>>,
         /// Present from feature level 20 on, if the bucket is or was a part of a pair of sites.
         134 => twin: Option<Twin>,
+        /// Present while the bucket has returned to its pair with changes that the other site may lack.
+        135 => rewind: Option<crate::site::rewind::Rewind>,
+        /// The id of its twin in the pair before the present one. From feature level 22 on.
+        136 => earlier_twin: Option<crate::ids::BucketId>,
         /// Present in a snapshot or a clone, from its creation.
         140 => origin: Option<snapshots::Origin>,
     }

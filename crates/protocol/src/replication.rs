@@ -9,7 +9,7 @@ pub(crate) mod selection;
 mod tables;
 
 pub use tables::{
-    CATALOG_KEY, commit_folder, has_unique_name, is_delta_or_iceberg_commit, is_pointer, is_table_commit,
+    CATALOG_KEY, commit_folder, has_unique_name, is_delta_or_iceberg_commit, is_pointer, is_table_commit, is_tag,
     outside_commit_folder, table_folder,
 };
 
@@ -262,6 +262,8 @@ choice! {
         9 => Twin(Twin),
         /// The same for a twin that is new to this site, so a resync queues the versions that it may lack.
         10 => NewTwin(Twin),
+        /// Changes the mark of a returning bucket.
+        11 => Mark(crate::site::rewind::MoveMark),
     }
 }
 
@@ -479,6 +481,8 @@ numbered! {
         Stricter = 14,
         /// A version that is hidden so that the other site's version wins. It is not sent.
         Hidden = 15,
+        /// The base of a table with unsent commits, under the key of one of them. From feature level 22 on.
+        Bases = 16,
     }
 }
 
@@ -532,11 +536,6 @@ impl CopyEntry {
     /// Returns whether the peer refuses it, or has refused it, because it is from before the failover with this fence.
     pub fn is_stale(&self, fence: u64) -> bool {
         self.generation < fence || self.is_fenced()
-    }
-
-    /// Returns the folder of a commit, or the key of the catalog.
-    pub fn table_scope(&self) -> Option<&str> {
-        commit_folder(&self.key).or((self.key == CATALOG_KEY).then_some(CATALOG_KEY))
     }
 
     /// Returns whether the commits of its table wait while it is deferred or has failed. No commit needs a delete marker,
@@ -603,6 +602,8 @@ record! {
         7 => hidden: LaneCount,
         /// When the lane of surplus keys got its latest entry.
         8 => surplus_at: Option<HybridTime>,
+        /// Absent until a base is stored.
+        9 => bases: Option<LaneCount>,
     }
 }
 
@@ -656,6 +657,11 @@ impl CopyQueue {
         Lane::PENDING.into_iter().any(|lane| self.count(lane).versions > 0)
     }
 
+    /// Returns whether versions wait to be sent, or have failed.
+    pub fn has_unsent(&self) -> bool {
+        Lane::UNSENT.into_iter().any(|lane| self.count(lane).versions > 0)
+    }
+
     /// Returns the time from which its lag counts, if it has any.
     pub fn lags_since(&self) -> Option<HybridTime> {
         let holds = self.holds();
@@ -680,6 +686,7 @@ impl CopyQueue {
             Lane::Abandoned => site.abandoned,
             Lane::Stricter => site.stricter,
             Lane::Hidden => site.hidden,
+            Lane::Bases => site.bases.unwrap_or_default(),
             Lane::Failed | Lane::Done | Lane::GivenUp => self.failed,
         }
     }
@@ -699,6 +706,7 @@ impl CopyQueue {
             Lane::Abandoned => &mut self.site.get_or_insert_default().abandoned,
             Lane::Stricter => &mut self.site.get_or_insert_default().stricter,
             Lane::Hidden => &mut self.site.get_or_insert_default().hidden,
+            Lane::Bases => self.site.get_or_insert_default().bases.get_or_insert_default(),
             Lane::Failed | Lane::Done | Lane::GivenUp => &mut self.failed,
         }
     }

@@ -15,12 +15,14 @@
 //! | note | an entry in a replication queue which says that a key may differ between the sites |
 //! | gap | something that differs between the sites, and that replication will not mend by itself |
 //! | unsent version | a version that a site had not replicated when its peer took over |
+//! | shared version | a version that both sites have had |
 //! | surplus version | a version that the standby still has, although the active site has deleted it |
 
 pub mod buckets;
 pub mod calls;
 pub mod gaps;
 pub mod keys;
+pub mod rewind;
 pub mod state;
 
 use crate::hidden::Hidden;

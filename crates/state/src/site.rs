@@ -19,12 +19,15 @@ use crate::store::row_keys::{self, registry};
 use crate::store::rows::{self, BucketName, DirectoryStamp};
 use crate::store::{Family, KeyRange, View};
 use bytes::Bytes;
+use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::iam::{
     ACCOUNT_NONE, AccountState, DirectoryRow, Edit, Entity, EntityKey, EntityKind, breach_of_profile,
 };
 use plinth_protocol::meta::{FollowAccount, Outcome, RefusalKind};
 use plinth_protocol::object::BucketRow;
+use plinth_protocol::replication::SiteBucket;
+use plinth_protocol::site::rewind::Rewind;
 use plinth_protocol::site::state::{
     CopyStamp, Destruction, Drill, SITE_REPORT_BYTES_MAX, SiteReport, SiteState, SiteView, WaitingChange,
 };
@@ -144,6 +147,31 @@ impl<V: View> Apply<'_, V> {
             })?;
         }
         Ok(was_paired)
+    }
+
+    /// Completes the `new` rules of a bucket that joins the pair at the site's position. The bucket gets a mark if it becomes a
+    /// standby without a handover: through a failover of the other site, or a new pairing.
+    pub(crate) fn note_return(
+        &self,
+        old: &BucketRules,
+        join: &SiteBucket,
+        new: &mut BucketRules,
+    ) -> Result<(), StateError> {
+        if join.is_empty || !self.has_feature(Feature::Rewinds)? {
+            return Ok(());
+        }
+        let is_new_pair = old.site_rule().is_none_or(|rule| rule.destination != join.destination);
+        if is_new_pair {
+            new.rewind = None;
+            new.earlier_twin = old.twin.and_then(|twin| twin.peer_id).or(old.earlier_twin);
+        }
+        let standing = old.standing();
+        let returns = is_new_pair || !standing.is_standby || join.generation > standing.generation;
+        // A bucket that still has its mark has taken no writes since it got it, and keeps it.
+        if returns && self.site()?.is_some_and(|site| !site.position.role.leads()) {
+            new.rewind.get_or_insert(Rewind::Asking);
+        }
+        Ok(())
     }
 
     pub(crate) fn unpair_site(&mut self) -> Result<Outcome, StateError> {

@@ -80,8 +80,8 @@ table! {
         UndetectedDamage => "After a stop that `stop-check` has allowed, a key may be unreadable whose damage nothing had found by then, and writes may stop if that damage makes a disk fail (repair.md, Data on a disk is damaged).",
         DisksFull => "A PUT may get 507 when what clients have written comes near the write stop, or while a disk is out of service (limits.md).",
         AgentBehind => "An agent may be dropped when clients have deleted half of its limit since its last backup (backup-source.md).",
-        TakenOverWithGaps => "A table may lack a file that was erased, undeleted or deleted by its id, if a site has taken the writes although its status listed a gap of data or called it not ready (standby.md, Fail over).",
-        FirstCopy => "A table may lack a file that the source has deleted, if the standby has taken the writes before its first copy was complete (standby.md, Fail over).",
+        TakenOverWithGaps => "A table may lack a file that was erased, undeleted or deleted by its id, or have a commit that the gap `removed` counts, if a site has taken the writes although its status listed a gap of data or called it not ready (standby.md, Fail over).",
+        FirstCopy => "A table may lack a file that either site has deleted, if the standby has taken the writes before its first copy was complete (standby.md, Fail over).",
         ArrivalUnrecorded => "A version that the active site has deleted may come back with a failback, if its writer had never recorded its arrival there (standby.md, When the old site returns).",
     }
 }

@@ -215,6 +215,12 @@ impl Index {
         self.namespaces.get(&name.namespace)?.entries.get(&name.name)
     }
 
+    /// Returns whether keys with a prefix can be files of its tables. The empty prefix also covers those that come later.
+    pub fn is_reached_by(&self, prefix: &str) -> bool {
+        let mut folders = self.named().map(|(_, entry)| entry.location.prefix());
+        prefix.is_empty() || folders.any(|folder| folder.starts_with(prefix) || prefix.starts_with(&folder))
+    }
+
     /// Returns whether a table or a view has this location.
     pub fn has_location(&self, location: &Location) -> bool {
         self.all().any(|entry| entry.location == *location)

@@ -10,7 +10,7 @@ use crate::columns::table;
 use crate::health::status;
 use crate::inspection::findings::Severity::{Advice, Problem};
 use crate::inspection::findings::{Finding, Findings};
-use crate::inspection::questions::{Inspected, PROGRAM_TIME_MAX};
+use crate::inspection::questions::{INSPECTION_TIME_MAX, Inspected};
 use crate::jobs::answers::JobChange;
 use crate::jobs::control;
 use crate::jobs::control::job_of;
@@ -61,7 +61,7 @@ pub(crate) async fn pause(operator: &Operator, reason: &str) -> Result<Report<Jo
 }
 
 async fn programs<'a>(operator: &Operator, look: &'a Look) -> Inspected<'a, Programs> {
-    operator.inspect_all(look, PROGRAM_TIME_MAX, |_| Inspection::Program).await
+    operator.inspect_all(look, INSPECTION_TIME_MAX, |_| Inspection::Program).await
 }
 
 /// Returns the reasons of a verdict that hold an upgrade up, each with its remedy.
@@ -70,7 +70,7 @@ fn obstacles(status: &StatusView, conditions: &Conditions) -> Vec<(String, Strin
     // Nor may a warning that only the new nodes give stop it half-way.
     let harmless = [
         "M113", "D208", "L402", "A901", "A904", "A907", "A908", "A909", "B806", "D210", "D211", "J602", "J603", "M116",
-        "M117", "M120", "R307", "B809", "B810", "L406", "D213",
+        "M117", "M120", "R307", "B809", "B810", "L406", "D213", "J604",
     ];
     let counts = |code: &String| !harmless.contains(&code.as_str()) && !conditions.accept.contains(code);
     let reasons = status.reasons.iter().filter(|reason| counts(&reason.code));
@@ -418,7 +418,7 @@ impl Driver<'_> {
     /// Restarts nodes, and waits until each answers with its new program.
     async fn restart(&mut self, nodes: &[NodeRecord]) -> Result<(), Error> {
         let operator = self.operator;
-        let start_of = async |node| operator.inspect::<Programs>(node, Inspection::Program, PROGRAM_TIME_MAX).await;
+        let start_of = async |node| operator.inspect::<Programs>(node, Inspection::Program, INSPECTION_TIME_MAX).await;
         let mut starts = Vec::new();
         for node in nodes {
             starts.push(start_of(node).await?.start);

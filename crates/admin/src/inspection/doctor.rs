@@ -4,7 +4,7 @@
 use super::answers;
 use crate::inspection::findings::Findings;
 use crate::inspection::findings::Severity::{Advice, Problem};
-use crate::inspection::questions::{INSPECTION_TIME_MAX, PROGRAM_TIME_MAX};
+use crate::inspection::questions::INSPECTION_TIME_MAX;
 use crate::operator::Operator;
 use crate::operator::look::Look;
 use crate::report::Report;
@@ -74,7 +74,7 @@ pub async fn of_cluster(operator: &Operator, look: &Look) -> Report<answers::Doc
             format!("the routes between nodes have different MTUs, {mtus:?}: large packets may be lost silently");
         found.add(Problem, "mtu", "", text, "give all machines and switches the same MTU: ip link set DEVICE mtu 1500");
     }
-    let programs = operator.inspect_all::<Programs>(look, PROGRAM_TIME_MAX, |_| Inspection::Program).await;
+    let programs = operator.inspect_all::<Programs>(look, INSPECTION_TIME_MAX, |_| Inspection::Program).await;
     let versions: BTreeSet<String> = programs.iter().flat_map(|(_, it)| it).map(|it| it.running.to_string()).collect();
     found.ran("versions");
     if versions.len() > 1 {

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// How long a node may take.
 pub const INSPECTION_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a node may take to look at its installed program: it may hash the whole file, and then runs it.
-pub const PROGRAM_TIME_MAX: Duration = Duration::from_secs(30);
+const PROGRAM_TIME_MAX: Duration = Duration::from_secs(30);
 /// Bytes of an answer around its lines, at most.
 const FRAMING_BYTES: usize = 64;
 /// Nodes that are asked at the same time: an answer may have megabytes.
@@ -75,6 +75,7 @@ impl Operator {
             Inspection::Lines(query) => answer_bytes_max(query) + query.limit as usize + FRAMING_BYTES,
             _ => usize::MAX,
         };
+        let time = if question == Inspection::Program { time.max(PROGRAM_TIME_MAX) } else { time };
         match self.call(node, &AdminRequest::Inspect(question), time).await {
             Ok(reply) if reply.payload.len() > bytes_max => {
                 Err(unknown("its answer is longer than was asked for".into()))

@@ -92,6 +92,14 @@ async fn tables(operator: &Operator, rows: &[BucketRow], all: &[Selector]) -> Re
     Ok(tables)
 }
 
+/// Returns a table that has keys of an erasure among its files, if any has.
+pub(crate) async fn first_table(operator: &Operator, args: &requests::StartErasure) -> Result<Option<String>, Error> {
+    operator.client.refresh_map().await?;
+    let row = find_of_account(operator, &args.bucket).await?;
+    let rows = [vec![row.clone()], clones_of(operator, &row).await?].concat();
+    Ok(tables(operator, &rows, &selectors(args)?).await?.into_iter().next())
+}
+
 fn table_warning(table: &str) -> String {
     format!("The keys are files of the table {table:?}. Erasing a file that it uses destroys other people's rows too.")
 }

@@ -89,6 +89,22 @@ pub struct SiteDrill {
     /// and in buckets with lifecycle rules. They don't fail the drill.
     #[serde(default)]
     pub surplus_here: Option<u64>,
+    /// Iceberg tables whose files were looked for at both sites. This and the next two are null if this site is below feature
+    /// level 22, or the other one below 20.
+    #[serde(default)]
+    pub checked_tables: Option<u64>,
+    /// Those whose current metadata names a file that a site lacks.
+    #[serde(default)]
+    pub broken_tables: Option<u64>,
+    /// Tables of other formats, and those that could not be read. They don't fail the drill.
+    #[serde(default)]
+    pub unchecked_tables: Option<u64>,
+    /// For the first buckets with broken tables: how many there are, and at which site.
+    #[serde(default)]
+    pub broken_tables_in: Vec<String>,
+    /// For the first buckets with tables that were not checked: how many there are, and why.
+    #[serde(default)]
+    pub unchecked_tables_in: Vec<String>,
     /// Why the drill has failed.
     #[serde(default)]
     pub reasons: Vec<String>,

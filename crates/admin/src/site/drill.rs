@@ -40,7 +40,16 @@ const STATEMENT_OF_CONTENTS: &str = "The tags of these versions were compared to
 const NOT_COMPARED: &str = "user metadata; versions that were on their way or given up; noncurrent versions that only the standby \
     has; changes that wait for the standby's operator; all that is listed as a gap.";
 
+/// The addition to the statement if the tables were read, and the one if they were not.
+const STATEMENT_OF_TABLES: &str = " The current metadata and the manifests of each Iceberg table of a catalog were read, and the \
+    files that they name were looked for at both sites. Other tables are listed as not checked.";
+const NO_TABLES: &str = " No table was checked.";
+
 fn statement(drill: &Drill) -> String {
+    statement_of_versions(drill) + if drill.tables.is_some() { STATEMENT_OF_TABLES } else { NO_TABLES }
+}
+
+fn statement_of_versions(drill: &Drill) -> String {
     match (drill.contents, drill.reads_all) {
         (None, _) => format!(
             "{STATEMENT} Not compared: which version of a key is current; the stored bytes and tags; {NOT_COMPARED}"
@@ -67,6 +76,7 @@ fn reasons(drill: &Drill, pair: &SitePair) -> Vec<String> {
         (contents.unreadable, "versions that a site can't read"),
         (contents.different_bytes, "versions with other bytes"),
         (contents.lost_stripes, "stripes that the standby has lost"),
+        (drill.tables.as_ref().map_or(0, |tables| tables.broken), "Iceberg tables that lack a file"),
         (losses, "gaps that concern data"),
     ];
     let mut all: Vec<String> =
@@ -145,8 +155,13 @@ fn report(found: SiteDrill, last_line: String) -> Report<SiteDrill> {
     if let Some(count) = found.surplus_here.filter(|count| *count > 0) {
         text += &format!("Noncurrent versions that {} once had, and only this site still has: {count}.\n", found.peer);
     }
+    if let Some((checked, unchecked)) = found.checked_tables.zip(found.unchecked_tables) {
+        text += &format!("Iceberg tables checked at both sites: {checked}. Tables not checked: {unchecked}.\n");
+    }
     text.extend(found.reasons.iter().map(|reason| format!("BECAUSE  {reason}\n")));
     text.extend(found.faulty_buckets.iter().map(|name| format!("DIFFERS  {name}\n")));
+    text.extend(found.broken_tables_in.iter().map(|line| format!("BROKEN   {line}. Run there: plinth table check\n")));
+    text.extend(found.unchecked_tables_in.iter().map(|line| format!("NOT CHECKED  {line}\n")));
     text.extend(found.gaps.iter().map(|gap| format!("GAP      {gap}\n")));
     Report { exit, ..Report::done(found, text + &last_line) }
 }
@@ -163,6 +178,7 @@ pub(crate) async fn run(operator: &Operator, request: &DrillSite) -> Result<Repo
     let pair = await_catching_up(operator, &drill).await?;
     let reasons = reasons(&drill, &pair);
     let map = operator.client.map();
+    let tables = drill.tables.as_ref();
     let found = SiteDrill {
         statement: statement(&drill),
         cluster: map.name.clone(),
@@ -188,6 +204,11 @@ pub(crate) async fn run(operator: &Operator, request: &DrillSite) -> Result<Repo
         different_bytes: drill.contents.map(|it| it.different_bytes),
         lost_stripes: drill.contents.map(|it| it.lost_stripes),
         surplus_here: drill.contents.map(|it| it.surplus_here),
+        checked_tables: tables.map(|it| it.checked),
+        broken_tables: tables.map(|it| it.broken),
+        unchecked_tables: tables.map(|it| it.unchecked),
+        broken_tables_in: tables.map(|it| it.broken_in.clone()).unwrap_or_default(),
+        unchecked_tables_in: tables.map(|it| it.unchecked_in.clone()).unwrap_or_default(),
         reasons,
     };
     signed::write(&request.to, &found, signer)?;

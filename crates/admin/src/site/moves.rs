@@ -31,45 +31,46 @@ async fn move_to(operator: &Operator, site: &mut SiteRow, to: Position) -> Resul
     Ok(())
 }
 
+/// Lets those buckets accept writes that need no gateway for it. Returns the number of the pair's buckets, and the name of one that
+/// waits for a gateway to judge its unsent changes.
+async fn align_buckets(operator: &Operator, site: &SiteRow) -> Result<(usize, Option<String>), Failure> {
+    let client = &operator.client;
+    let (count, mut rows) = client.unaligned_buckets(site).await?;
+    let mut waiting = client.take_unmarked_returns(site, &mut rows).await?;
+    waiting.extend(rows.extract_if(.., |row| row.rules().rewind.is_some()));
+    client.join_buckets(site, &rows).await?;
+    Ok((count, waiting.pop().map(|row| row.name)))
+}
+
 /// Makes all buckets of the pair accept writes, and returns their number. A gateway does the same at the same time, and
 /// may cause a conflict, so failures are retried.
 async fn open_buckets(operator: &Operator, site: &SiteRow) -> Result<u64, Error> {
     let end = deadline();
     loop {
-        match operator.client.align_buckets(site).await {
-            Err(_) if Instant::now() < end => tokio::time::sleep(POLL_EVERY).await,
-            ended => return Ok(ended? as u64),
-        }
-    }
-}
-
-/// Returns a bucket whose unsent commits a gateway has yet to compare with those of the other site.
-async fn contested_bucket(operator: &Operator, site: &SiteRow) -> Result<Option<String>, Failure> {
-    for (group, queue) in operator.client.site_queues().await? {
-        if !operator.client.contested_commits(site, group, &queue).await?.is_empty() {
-            return Ok(Some(queue.bucket));
-        }
-    }
-    Ok(None)
-}
-
-/// Waits until no unsent commit can be hidden any more, because a client that built on one would break its table.
-async fn await_comparison(operator: &Operator, site: &SiteRow) -> Result<(), Error> {
-    let end = deadline();
-    loop {
-        match contested_bucket(operator, site).await {
-            Ok(None) => return Ok(()),
+        match align_buckets(operator, site).await {
+            Ok((count, None)) => return Ok(count as u64),
             _ if Instant::now() < end => tokio::time::sleep(POLL_EVERY).await,
-            Ok(Some(bucket)) => {
-                return Err(conflict(format!(
-                    "this site is active, but takes writes only once a gateway has compared the unsent commits in {bucket} \
-                     with those of {}. Check that a gateway runs, and repeat this command",
-                    site.peer
-                )));
-            }
+            Ok((_, Some(bucket))) => return Err(still_judged("this site is active", &bucket)),
             Err(failure) => return Err(failure.into()),
         }
     }
+}
+
+/// Returns the error of a command that has waited in vain for the end of a bucket's return.
+pub(super) fn still_judged(so_far: &str, bucket: &str) -> Error {
+    conflict(format!(
+        "{so_far}, but {bucket} takes writes only once a gateway has judged its unsent changes. That takes long for large tables. \
+         Check that a gateway runs, and repeat this command"
+    ))
+}
+
+/// Refuses a failover after which tables would mix the commits of both sites.
+fn check_no_conflict(pair: &SitePair) -> Result<(), Error> {
+    let Some(gap) = pair.gaps.iter().find(|gap| gap.kind == GapKind::Conflict.name()) else { return Ok(()) };
+    Err(conflict(format!(
+        "tables in {} could break: {}. To take over all the same, add --incomplete",
+        gap.subject, gap.text
+    )))
 }
 
 /// Makes this site the one that takes writes, without asking the other.
@@ -84,6 +85,9 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
                 "this site has no complete copy. To take over with what it has, add --incomplete".into(),
             ));
         }
+        if !incomplete {
+            check_no_conflict(&before)?;
+        }
         lost = status::losses(&before) + &status::changes(&before);
         if !before.changes.is_empty() {
             lost +=
@@ -94,7 +98,6 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
         let to = site.position.after_failover(operator.cluster_ms() / 1000);
         move_to(operator, &mut site, to).await?;
     }
-    await_comparison(operator, &site).await?;
     let buckets = open_buckets(operator, &site).await?;
     let generation = site.position.generation;
     let text =

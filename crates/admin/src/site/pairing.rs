@@ -2,31 +2,37 @@
 
 use super::answers::{SiteStatus, SiteUnpair};
 use super::requests::{PairSide, PairSite};
-use super::status;
+use super::{moves, status};
 use crate::cluster::feature::require;
 use crate::iam::calls::invalid;
 use crate::keys::secrets::wrapping_key;
-use crate::operator::{Operator, refused};
+use crate::operator::{Operator, deadline, refused};
 use crate::report::Report;
 use plinth_diagnostics::error::{Error, file_error};
 use plinth_diagnostics::wording::count_text;
 use plinth_iam::secret::draw_access_key;
 use plinth_local::files;
-use plinth_protocol::Failure;
 use plinth_protocol::bucket::BucketChange;
 use plinth_protocol::cluster::map::Feature;
-use plinth_protocol::meta::{IamCommand, Outcome};
+use plinth_protocol::meta::{CreateJob, IamCommand, JobCommand, JobKind, Outcome};
+use plinth_protocol::object::{BucketRow, BucketState};
 use plinth_protocol::replication::ReplicationChange;
 use plinth_protocol::sharing::{check_place, is_place_name};
 use plinth_protocol::site::{PEER_BYTES_MAX, Position, SITE_ACCESS_KEY, SITE_ACCOUNTS_MAX, SiteRole, SiteRow};
+use plinth_protocol::{Failure, GROUP_SYSTEM};
 use plinth_remote::{Remote, Settings};
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 use zeroize::Zeroizing;
 
 /// The lengths of a pair's secret, in bytes.
 const SECRET_BYTES: RangeInclusive<usize> = 40..=128;
+
+/// How often `unpair` looks at the buckets that a gateway has yet to open.
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// Checks a request, and returns the certificates of the peer's CAs.
 fn check(request: &PairSite) -> Result<Option<String>, Error> {
@@ -95,6 +101,24 @@ pub(crate) async fn pair(operator: &Operator, request: &PairSite) -> Result<Repo
     Ok(Report { text, ..status::show(operator, false).await? })
 }
 
+/// Waits until no bucket has the mark of a return. A resync job judges the unsent changes of such buckets a last time, and
+/// lets them leave the pair.
+async fn await_returns(operator: &Operator) -> Result<(), Error> {
+    let end = deadline();
+    loop {
+        let is_marked = |row: &BucketRow| row.state == BucketState::Active && row.rules().rewind.is_some();
+        let Some(row) = operator.client.all_buckets(None).find(is_marked).await? else { return Ok(()) };
+        if Instant::now() >= end {
+            return Err(moves::still_judged("the cluster is not paired", &row.name));
+        }
+        let reason = "the pair has ended".into();
+        let job = CreateJob { kind: JobKind::Resync, by: "an operator".into(), reason, idle_ms: None, cursor: None };
+        // The job is refused while another one runs.
+        operator.client.mutate(GROUP_SYSTEM, JobCommand::CreateJob(job).into(), None, deadline()).await?;
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+}
+
 /// Ends this cluster's side of its pair. Its buckets keep their versions, and take writes.
 pub(crate) async fn unpair(operator: &Operator, peer: &str) -> Result<Report<SiteUnpair>, Error> {
     // The pair may already be gone because an earlier run was interrupted. The buckets must still leave it then.
@@ -105,12 +129,13 @@ pub(crate) async fn unpair(operator: &Operator, peer: &str) -> Result<Report<Sit
         operator.change(IamCommand::UnpairSite.into()).await?;
     }
     let rows = operator.client.all_buckets(None).filter(|row| row.rules().site_rule().is_some()).await?;
-    for row in &rows {
+    for row in rows.iter().filter(|row| row.rules().rewind.is_none()) {
         let leave = BucketChange::Replication(ReplicationChange::Leave);
         if let Outcome::Refused(refusal) = operator.client.configure_bucket(row, leave).await? {
             return Err(refused(&refusal));
         }
     }
+    await_returns(operator).await?;
     let buckets = rows.len() as u64;
     let text =
         format!("The cluster is not paired, and takes writes. {} left the pair.\n", count_text(buckets, "bucket"));

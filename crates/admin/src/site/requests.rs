@@ -68,12 +68,15 @@ pub struct AcceptSiteChange {
     /// The reason for accepting. It is required for an erasure or a shred, whose certificate shows it.
     #[arg(long, value_parser = reason::required)]
     pub reason: Option<String>,
+    /// For an erasure in a table: erase the files although the table may use them here. That destroys all their rows.
+    #[arg(long)]
+    pub allow_in_use: bool,
 }
 
 /// The request of `plinth site failover`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct FailOverSite {
-    /// Take over although this site has no complete copy.
+    /// Take over although this site has no complete copy, or has the gap conflict.
     #[arg(long)]
     pub incomplete: bool,
 }

@@ -24,7 +24,8 @@ const GAP_LANES: [(&[Lane], GapKind, &str); 5] = [
         &[Lane::Surplus],
         GapKind::Removed,
         "of its keys have current versions at the standby that the active site has deleted. To delete them there too, accept \
-         the bucket's change that plinth site status lists at the standby. If none is listed, a snapshot there keeps them",
+         the bucket's change that plinth site status lists at the standby. If none is listed, a snapshot there keeps them. If the \
+         active site has lost them instead, plinth site failback --leave-gaps brings them back",
     ),
     (
         &[Lane::Erased],
@@ -102,7 +103,9 @@ impl Client {
                 backlog.gaps.push(Gap::counted(GapKind::Unsent, &row.name, versions, text));
             } else {
                 backlog.gaps.extend(queue_gaps(&row.name, queues_of.get(&row.bucket).map_or(&[], Vec::as_slice)));
-                backlog.resyncing.extend(row.rules().resync.map(|_| row.name.clone()));
+                let rules = row.rules();
+                let is_returning = rules.resync.is_some() || rules.is_rewinding() || !site.is_obeyed_by(rules);
+                backlog.resyncing.extend(is_returning.then(|| row.name.clone()));
             }
         }
         // The removal of a deleted bucket has freed its name, which a newer bucket may be waiting for.

@@ -12,6 +12,7 @@ use plinth_protocol::meta::{
 };
 use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, ObjectRow};
+use plinth_protocol::replication::SOURCE_AHEAD_MS_MAX;
 use plinth_protocol::site::calls::{CurrentPage, Likeness, PIECE_BYTES, Piece, VersionFacts};
 use plinth_protocol::site::keys::{FollowKey, KEY_STEPS_MAX, KeyAction, KeyResult, KeyStep, LatestVersion, SettleKeys};
 use plinth_protocol::site::state::ORDERED_BY_PEER;
@@ -20,13 +21,13 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// Returns whether an erasure that this site's own operators have ordered covers a version. Buckets are matched by name,
-/// because a bucket that was created again has another id.
+/// because a bucket that was created again has another id. The version's time is that of the other site's clock, which may be ahead.
 fn is_erased_by(erasure: &ErasureRow, bucket: &BucketRow, key: &str, version: LatestVersion) -> bool {
     !erasure.ordered.reason.starts_with(ORDERED_BY_PEER)
         && erasure.account == bucket.owner
         && erasure.buckets.iter().any(|of| of.name == bucket.name)
         && erasure.selectors.iter().any(|selector| selector.selects(key))
-        && erasure.deleted.is_none_or(|deleted| version.time <= deleted)
+        && erasure.deleted.is_none_or(|deleted| version.time <= deleted.after(SOURCE_AHEAD_MS_MAX))
 }
 
 impl Client {

@@ -12,7 +12,7 @@ use plinth_iam::secret::WrappingKey;
 use plinth_protocol::bucket::{BucketDocument, Versioning};
 use plinth_protocol::iam::{AccountState, Entity, Ownership};
 use plinth_protocol::keys::destruction::{ShredRow, ShredState};
-use plinth_protocol::keys::erasure::RemnantKind;
+use plinth_protocol::keys::erasure::{ErasureRow, RemnantKind};
 use plinth_protocol::meta::{Query, Reply};
 use plinth_protocol::object::BucketRow;
 use plinth_protocol::object::lock::DAY_MS;
@@ -150,7 +150,8 @@ fn is_in_copy(site: &SiteRow, account: &Account, row: &BucketRow, is_unfilled: b
         _ => None,
     };
     if let Some(why_not) = why_not {
-        gaps.push(Gap::new(GapKind::Bucket, name, why_not));
+        // A snapshot has no data of its own: it shows versions of a bucket that is replicated or listed itself.
+        gaps.push(Gap { is_loss: !rules.is_snapshot(), ..Gap::new(GapKind::Bucket, name, why_not) });
         // A bucket that has joined stays in the copy, so that its current policy protects the versions that the standby
         // already has.
         return has_joined;
@@ -198,16 +199,23 @@ fn is_at_peer(site: &SiteRow, destination: &str, bucket: &str) -> bool {
     target.is_some_and(|target| without_time(target) == without_time(&site.target()))
 }
 
+/// Returns whether the peer may still have versions that an erasure has deleted in a bucket.
+fn has_copy_at_peer(site: &SiteRow, erasure: &ErasureRow, bucket: &str) -> bool {
+    let replicas = || erasure.findings.remnants.iter().filter(|it| it.kind == RemnantKind::Replica);
+    match replicas().any(|it| is_at_peer(site, &it.name, bucket)) {
+        true => replicas().any(|it| is_at_peer(site, &it.name, bucket) && it.confirmed.is_none()),
+        // An erasure between two pairings knows the peer only as the location from which versions have come.
+        false => replicas().any(|it| !it.name.contains('/') && it.confirmed.is_none()),
+    }
+}
+
 /// Returns the orders that the peer must repeat: the shreds of the pair's buckets, and the erasures for which nobody
 /// has confirmed yet that the peer's replicas are gone.
 async fn orders(client: &Client, site: &SiteRow) -> Result<Vec<WaitingChange>, Failure> {
     let mut all = Vec::new();
     for row in client.erasures(false).await? {
         for of in row.buckets.iter().filter(|_| !row.ordered.reason.starts_with(ORDERED_BY_PEER)) {
-            let mut copies = row.findings.remnants.iter();
-            if copies.any(|it| {
-                it.kind == RemnantKind::Replica && is_at_peer(site, &it.name, &of.name) && it.confirmed.is_none()
-            }) {
+            if has_copy_at_peer(site, &row, &of.name) {
                 let what = Destruction::Erasure((row.id, row.selectors.clone()));
                 let until = Some(row.deleted.unwrap_or(row.ordered.at));
                 all.push(WaitingChange { until, ..WaitingChange::new(of.bucket, &of.name, what) });

@@ -79,6 +79,7 @@ pub(super) fn sum(cursors: &[Bytes]) -> Result<LifecycleCursor, Failure> {
     let add = |sum: Option<u64>, more: Option<u64>| sum.into_iter().chain(more).reduce(u64::saturating_add);
     for cursor in cursors {
         let part = LifecycleCursor::decode(cursor)?;
+        part.warehouses.iter().flatten().for_each(|name| super::warehouses::add(&mut all, name));
         (all.expired, all.aborted) =
             (all.expired.saturating_add(part.expired), all.aborted.saturating_add(part.aborted));
         (all.held, all.unsteady) = (all.held.saturating_add(part.held), all.unsteady.saturating_add(part.unsteady));

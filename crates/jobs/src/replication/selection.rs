@@ -10,7 +10,7 @@
 
 use bytes::Bytes;
 use plinth_protocol::HybridTime;
-use plinth_protocol::replication::{CopyEntry, Lane, commit_folder};
+use plinth_protocol::replication::{CopyEntry, Lane, table_folder};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,9 +28,9 @@ const ROUND_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// The longest one.
 const ROUND_PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// Returns what the entries have in common that keep their order with one of this key: the key, or a folder of commits.
+/// Returns what the entries have in common that keep their order with one of this key: the key, or the folder of a table.
 pub(super) fn order_key(lane: Lane, key: &str) -> &str {
-    if lane == Lane::Commits { commit_folder(key).unwrap_or(key) } else { key }
+    if lane == Lane::Commits { table_folder(key).unwrap_or(key) } else { key }
 }
 
 /// Entries of one lane and one [`order_key`], oldest first.

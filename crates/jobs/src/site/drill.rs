@@ -1,20 +1,22 @@
 //! Compares both sites of a pair while they work, when an operator has asked for it.
 //!
 //! A drill compares the accounts, then every version of each bucket, then the bucket's current objects, and reads some or all
-//! bytes (`reading`). Clients go on writing meanwhile, so a difference counts only if it is still there when it is checked again.
+//! bytes (`reading`) and the bucket's `tables`. Clients go on writing meanwhile, so a difference counts only if it is still there when it is checked again.
 
 mod reading;
+mod tables;
 
 use super::current;
 use super::peer::{Peer, with_retries};
 use plinth_client::{CopyReader, ReadCopy};
 use plinth_protocol::bucket::DocumentKind;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, ObjectRow};
 use plinth_protocol::replication::{CATALOG_KEY, COPIES_MAX, Destination, Lane, is_table_commit};
 use plinth_protocol::site::calls::{CopyTaken, Likeness, SiteCall, SiteCopy, VersionFacts};
 use plinth_protocol::site::keys::{KEY_STEPS_MAX, KeyAction, KeyStep};
-use plinth_protocol::site::state::{Drill, DrillContents, SiteReport};
+use plinth_protocol::site::state::{Drill, DrillContents, DrillTables, SiteReport};
 use plinth_protocol::{Failure, HybridTime};
 use reading::Sample;
 use std::time::Duration;
@@ -39,7 +41,8 @@ pub(super) async fn run(peer: &Peer<'_>) {
             && let Some(Drill { started_ms, ended_ms: None, reads_all, .. }) = view.state.drill
         {
             let contents = checks_keys.then(DrillContents::default);
-            let drill = Drill { started_ms, reads_all, contents, ..Drill::default() };
+            let tables = (checks_keys && peer.client.map().has(Feature::Rewinds)).then(DrillTables::default);
+            let drill = Drill { started_ms, reads_all, contents, tables, ..Drill::default() };
             if let Err(failure) = (Run { peer, drill, reported: Instant::now() }).compare().await {
                 tracing::info!(%failure, "the drill starts again");
             }
@@ -83,9 +86,14 @@ impl Run<'_> {
         let peer = self.peer;
         for row in &self.compare_accounts().await? {
             let faults_before = self.faults();
-            self.compare_versions(row).await?;
+            let mut folders = tables::Folders::default();
+            self.compare_versions(row, &mut folders).await?;
             if self.drill.contents.is_some() {
                 self.compare_current(row).await?;
+            }
+            if let Some(found) = &mut self.drill.tables {
+                tables::check(peer, row, folders, found).await?;
+                self.report_progress().await?;
             }
             self.drill.buckets += 1;
             if self.faults() > faults_before && self.drill.faulty.len() < FAULTY_MAX {
@@ -135,8 +143,9 @@ impl Run<'_> {
         }
     }
 
-    /// Compares all versions of a bucket, and reads those that both sites have, or a sample of them.
-    async fn compare_versions(&mut self, row: &BucketRow) -> Result<(), Failure> {
+    /// Compares all versions of a bucket, and reads those that both sites have, or a sample of them. It notes the
+    /// `folders` of the tables that it passes.
+    async fn compare_versions(&mut self, row: &BucketRow, folders: &mut tables::Folders) -> Result<(), Failure> {
         let peer = self.peer;
         let site = peer.site.bucket(&row.name, &row.owner).destination;
         let mut sample = Sample::new(self.drill.reads_all);
@@ -155,6 +164,7 @@ impl Run<'_> {
                 limit,
             };
             let page = peer.client.versions(query).await?;
+            page.entries.iter().filter(|it| it.latest && !it.row.marker).for_each(|it| folders.handle_key(&it.key));
 
             // Ask the standby about the page's versions. Those that agree are candidates for reading.
             let facts = Vec::from_iter(page.entries.iter().filter_map(|it| self.count(task(&it.key, &it.row, &site))));

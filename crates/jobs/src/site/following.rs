@@ -1,15 +1,12 @@
 //! The standby's part of a round.
 //!
 //! A standby destroys nothing because its peer says so. So it lists the peer's deletions for its operator, and applies
-//! those that the operator has accepted. It also reports its own gaps, and handles the versions that it had not sent
-//! when the peer took over.
+//! those that the operator has accepted. It also reports its own gaps.
 
 use super::leading::request_resync;
 use super::peer::Peer;
 use super::progress::release_gap;
 use super::queue::Queue;
-use super::tables;
-use super::unsent::{self, Reviewed};
 use crate::bucket_scan::META_TIMEOUT;
 use futures_util::future::try_join_all;
 use plinth_client::Client;
@@ -19,9 +16,7 @@ use plinth_protocol::object::versions::{VersionEntry, VersionsQuery};
 use plinth_protocol::replication::{CopiesPage, CopyQueue, Lane};
 use plinth_protocol::site::gaps::{self, Gap, GapKind};
 use plinth_protocol::site::keys::{KeyAction, KeyResult, KeyStep};
-use plinth_protocol::site::state::{
-    CHANGES_BYTES_MAX, Destruction, SiteReport, SiteState, WaitingChange, nobody_writes,
-};
+use plinth_protocol::site::state::{CHANGES_BYTES_MAX, Destruction, SiteReport, SiteState, WaitingChange};
 use plinth_protocol::wire::Wire;
 use plinth_protocol::{BucketId, Failure, FailureKind, GroupId, HybridTime};
 use std::collections::BTreeMap;
@@ -32,8 +27,6 @@ use tokio::time::Instant;
 const WORK_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often the shards are asked for lost stripes. Their responses are large, because they list every bucket.
 const DAMAGE_EVERY: Duration = Duration::from_secs(10);
-/// The pause after a pass through the unsent commits, as a multiple of the time that the pass took.
-const PAUSE_PER_PASS: u32 = 10;
 /// Most removals that are listed for one bucket. A *removal* is a waiting change: if the operator accepts it, the
 /// standby deletes the versions that the active site has deleted by their ids. Each newer removal includes the older
 /// ones. Those stay listed, so that an operator can still accept what `plinth site status` showed a minute ago.
@@ -57,8 +50,6 @@ struct Emptying {
 #[derive(Default)]
 pub(super) struct Follower {
     lost_stripes: Option<(Instant, u64)>,
-    /// The gaps of the last pass through the unsent commits, and when the next one is due.
-    conflicts: Option<(Vec<Gap>, Instant)>,
     emptying: BTreeMap<BucketId, Emptying>,
 }
 
@@ -117,8 +108,14 @@ fn removals(queues: &[(GroupId, CopyQueue)], changes: &[WaitingChange], erasures
 }
 
 impl Follower {
-    /// Does the work that needs no response from the peer. Returns whether work is left over.
-    pub async fn work_alone(&mut self, peer: &Peer<'_>, state: &SiteState) -> Result<bool, Failure> {
+    /// Does the work that needs no response from the peer. `conflicts` has the gaps of the last pass through the unsent
+    /// changes, if there has been one. Returns whether work is left over.
+    pub async fn work_alone(
+        &mut self,
+        peer: &Peer<'_>,
+        state: &SiteState,
+        conflicts: Option<&[Gap]>,
+    ) -> Result<bool, Failure> {
         let client = peer.client;
         if !client.checks_site_keys() {
             return Ok(false);
@@ -131,11 +128,13 @@ impl Follower {
 
         // Store this site's gaps and removals, if they have changed.
         let backlog = client.own_backlog(peer.site, &queues, &state.changes).await?;
-        if !backlog.resyncing.is_empty() {
+        if !backlog.resyncing.is_empty()
+            && client.paired_buckets(peer.site).await?.iter().any(|it| it.rules().resync.is_some())
+        {
             request_resync(client).await?;
         }
         let mut own_gaps = backlog.gaps;
-        own_gaps.extend(self.slow_gaps(peer, state).await?);
+        own_gaps.extend(self.slow_gaps(peer, state, conflicts).await?);
         let own_gaps = gaps::bounded(own_gaps);
         let offers = removals(&queues, &state.changes, &erasures);
         if own_gaps != state.own_gaps || !offers.iter().eq(state.changes.iter().filter(|it| it.what.is_removal())) {
@@ -149,7 +148,7 @@ impl Follower {
         for (group, row) in &queues {
             let until = accepted().filter(|change| change.bucket == row.name.bucket).filter_map(removal_time).max();
             if let Some(until) = until {
-                has_more |= remove_surplus(Queue { peer, group: *group, row }, until, end).await?;
+                has_more |= remove_surplus(Queue { client, group: *group, row }, until, end).await?;
             }
         }
 
@@ -170,9 +169,14 @@ impl Follower {
     /// Returns the gaps that are not recomputed in every round: conflicts, the peer's feature level, and lost stripes.
     /// Until this gateway has searched for conflicts and learnt the peer's level, it repeats the stored gaps of those
     /// kinds.
-    async fn slow_gaps(&mut self, peer: &Peer<'_>, state: &SiteState) -> Result<Vec<Gap>, Failure> {
+    async fn slow_gaps(
+        &mut self,
+        peer: &Peer<'_>,
+        state: &SiteState,
+        conflicts: Option<&[Gap]>,
+    ) -> Result<Vec<Gap>, Failure> {
         let reported = |kind| Vec::from_iter(state.own_gaps.iter().filter(|gap| gap.is(kind)).cloned());
-        let mut gaps = self.conflicts.as_ref().map_or_else(|| reported(GapKind::Conflict), |(gaps, _)| gaps.clone());
+        let mut gaps = conflicts.map_or_else(|| reported(GapKind::Conflict), <[Gap]>::to_vec);
         match *peer.checks_keys.borrow() {
             None => gaps.extend(reported(GapKind::Release)),
             Some(checks_keys) => gaps.extend((!checks_keys).then(release_gap)),
@@ -188,62 +192,6 @@ impl Follower {
         gaps.extend((lost > 0).then(|| Gap::counted(GapKind::Damage, "the standby", lost, text)));
         Ok(gaps)
     }
-
-    /// Handles the versions that this site had not sent when its peer took over.
-    ///
-    /// `takes_over` says that the site is about to become active. The call then fails if a GET would still return an
-    /// unsent version instead of the peer's, unless the operator has accepted gaps.
-    pub async fn settle(&mut self, peer: &Peer<'_>, reviewed: &mut Reviewed, takes_over: bool) -> Result<(), Failure> {
-        // Review twice. A gateway that did not know the new role yet may have moved entries into a lane that the first
-        // review had already passed.
-        if unsent::review(peer, reviewed).await? {
-            unsent::review(peer, reviewed).await?;
-        }
-        if !takes_over && self.conflicts.as_ref().is_some_and(|(_, due)| Instant::now() < *due) {
-            return Ok(());
-        }
-
-        // Hiding one version can uncover another, so repeat until a pass changes nothing. What is still blocked then is
-        // a conflict.
-        let began = Instant::now();
-        let conflicts = loop {
-            let mut changed = 0;
-            let mut blocked = BTreeMap::<String, u64>::new();
-            for (group, row) in peer.client.site_queues().await? {
-                let settled = tables::settle(Queue { peer, group, row: &row }, takes_over).await?;
-                changed += settled.changed;
-                *blocked.entry(row.bucket).or_default() += settled.blocked;
-            }
-            if changed == 0 {
-                break Vec::from_iter(
-                    blocked
-                        .iter()
-                        .filter(|(_, count)| **count > 0)
-                        .map(|(name, count)| conflict_gap(peer, name, *count)),
-                );
-            }
-        };
-        let first = conflicts.first().map(|gap| format!("{}: {}", gap.subject, gap.text));
-        self.conflicts = Some((conflicts, Instant::now() + began.elapsed() * PAUSE_PER_PASS));
-        match first.filter(|_| takes_over && !peer.site.position.leaves_gaps) {
-            None => Ok(()),
-            Some(first) => {
-                let other = &peer.site.peer;
-                Err(nobody_writes(&format!(". To give them back, run at {other}: plinth site failover. {first}")))
-            }
-        }
-    }
-}
-
-fn conflict_gap(peer: &Peer<'_>, bucket: &str, count: u64) -> Gap {
-    let remedy = match peer.client.checks_site_keys() {
-        true => "Delete the standby's snapshots of the bucket that show them",
-        false => "To settle them, run at the standby: plinth upgrade finalize",
-    };
-    let text = format!(
-        "{count} commits or delete markers exist only at the standby, and hide the active site's versions. {remedy}"
-    );
-    Gap::counted(GapKind::Conflict, bucket, count, text)
 }
 
 /// Deletes the surplus versions that were recorded up to a time. Returns whether it has deleted some.
@@ -253,7 +201,7 @@ async fn remove_surplus(queue: Queue<'_>, until: HybridTime, end: Instant) -> Re
     while let CopiesPage { entries, last: Some(last) } = queue.page(Lane::Surplus, after).await? {
         let due = entries.into_iter().filter(|entry| entry.queued <= Some(until));
         let steps = due.map(|entry| KeyStep { key: entry.key, action: KeyAction::Accept(until) }).collect();
-        has_deleted |= queue.peer.client.settle_keys(queue.row.name.bucket, steps).await?.contains(&KeyResult::Done);
+        has_deleted |= queue.client.settle_keys(queue.row.name.bucket, steps).await?.contains(&KeyResult::Done);
         if has_deleted && Instant::now() >= end {
             break;
         }

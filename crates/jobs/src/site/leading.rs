@@ -132,7 +132,7 @@ impl Leader {
             // The sites can't check notes until both are upgraded, and table commits would wait for the notes until
             // then.
             for (group, row) in &earlier_queues {
-                Queue { peer, group: *group, row }.doubt_unchecked().await?;
+                Queue { client, group: *group, row }.doubt_unchecked().await?;
             }
         }
         // A bucket whose replication began in this round is not complete yet. Its row was read before that, and may

@@ -9,7 +9,7 @@
 use super::following::Follower;
 use super::leading::Leader;
 use super::peer::Peer;
-use super::unsent::{self, Reviewed};
+use super::rewind::{self, Contact, Memory, Rewinder};
 use plinth_client::Client;
 use plinth_protocol::meta::IamCommand;
 use plinth_protocol::site::calls::{Greeting, SiteCall};
@@ -34,6 +34,7 @@ struct Rounds<'a> {
     peer: &'a Peer<'a>,
     leader: Leader,
     follower: Follower,
+    rewinder: Rewinder,
     /// The lifecycle rules with which this site was emptying deleted buckets as a standby have all been removed.
     has_stopped_emptying: bool,
 }
@@ -53,14 +54,19 @@ pub(super) async fn keep_deadline(client: &Client, site: &SiteRow) {
 }
 
 /// Runs rounds whenever this gateway is the first one, until the future is dropped.
-pub(super) async fn run<'a>(peer: &'a Peer<'a>, reviewed: &mut Reviewed) {
-    let mut rounds =
-        Rounds { peer, leader: Leader::default(), follower: Follower::default(), has_stopped_emptying: false };
+pub(super) async fn run<'a>(peer: &'a Peer<'a>, memory: &mut Memory) {
+    let mut rounds = Rounds {
+        peer,
+        leader: Leader::default(),
+        follower: Follower::default(),
+        rewinder: Rewinder::default(),
+        has_stopped_emptying: false,
+    };
     let role = peer.site.position.role;
     loop {
         let mut has_more = false;
         if peer.is_first_gateway() {
-            match rounds.round(reviewed).await {
+            match rounds.round(memory).await {
                 Ok(more) => has_more = more,
                 Err(failure) => {
                     tracing::warn!(event = "site_waits", name = peer.site.peer, %failure, "no exchange with the other site");
@@ -74,6 +80,8 @@ pub(super) async fn run<'a>(peer: &'a Peer<'a>, reviewed: &mut Reviewed) {
         } else {
             rounds.leader = Leader::default();
             rounds.follower = Follower::default();
+            rounds.rewinder = Rewinder::default();
+            *memory = Memory::default();
         }
         let is_moving = matches!(peer.site.position.shown().role, SiteRole::Yielding | SiteRole::Claiming);
         let pause = if has_more || is_moving { SHORT_ROUND_EVERY } else { ROUND_EVERY };
@@ -110,13 +118,13 @@ fn check_one_leads(site: &SiteRow, theirs: Position) -> Result<(), Failure> {
 
 impl Rounds<'_> {
     /// Returns whether work is left that the next round should go on with soon.
-    async fn round(&mut self, reviewed: &mut Reviewed) -> Result<bool, Failure> {
+    async fn round(&mut self, memory: &mut Memory) -> Result<bool, Failure> {
         let Peer { client, site, .. } = *self.peer;
         let own = site.position;
         let was_drained = self.leader.take_drained();
         // First do the steps that need no peer. Aligning the buckets also finishes a failover whose command was
         // interrupted.
-        unsent::align_buckets(self.peer).await?;
+        rewind::align_buckets(self.peer, memory).await?;
         if own.role.leads() && !self.has_stopped_emptying {
             for row in client.all_buckets(None).filter(|row| site.has(&row.owner)).await? {
                 client.stop_emptying(&row).await?;
@@ -124,19 +132,27 @@ impl Rounds<'_> {
             self.has_stopped_emptying = true;
         }
         let state = client.site(false).await?.state;
-        let has_more = !own.role.leads() && self.follower.work_alone(self.peer, &state).await?;
+        let conflicts = self.rewinder.conflicts();
+        let mut has_more = !own.role.leads() && self.follower.work_alone(self.peer, &state, conflicts).await?;
 
         // Learn the peer's position, and work out this site's next one.
-        let greeting = self.greet(&state).await?;
-        let theirs = greeting.position;
-        let next = own.next(theirs, was_drained, client.system_ms() / 1000);
-        let takes_over = next.is_some_and(|to| to.role == SiteRole::Active);
+        let greeting = self.greet(&state).await;
+        let theirs = greeting.as_ref().ok().map(|greeting| greeting.position);
+        let next = theirs.and_then(|theirs| own.next(theirs, was_drained, client.system_ms() / 1000));
 
-        // A standby handles its unsent versions once both sites know the same last failover, and before it takes the
-        // writes.
-        if !own.role.leads() && own.fence == theirs.fence {
-            self.follower.settle(self.peer, reviewed, takes_over).await?;
+        // A standby judges its unsent changes in every round, and before it takes the writes.
+        if !own.role.leads() {
+            let contact = match theirs {
+                Some(theirs) if theirs.fence != own.fence => Contact::None,
+                Some(_) if next.is_some_and(|to| to.role == SiteRole::Active) => Contact::HandsOver,
+                Some(_) if own.fence == 0 && state.progress.buckets == 0 => Contact::NotJoined,
+                Some(_) => Contact::Answers,
+                None => Contact::None,
+            };
+            has_more |= self.rewinder.advance(self.peer, memory, contact).await?;
         }
+        let greeting = greeting?;
+        let theirs = greeting.position;
         if let Some(to) = next {
             self.move_to(to, &greeting).await?;
             // The pair's row has changed, so `serve` cancels this loop and starts a new one.

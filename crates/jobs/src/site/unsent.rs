@@ -2,17 +2,15 @@
 //!
 //! The queue entries of these versions are *stale*: they have an earlier generation, so the peer refuses them. A
 //! standby asks the peer which of the versions have arrived after all, because the power may have failed between a
-//! replica's arrival and its report. It queues the others again under the current generation. `tables` then handles
+//! replica's arrival and its report. It queues the others again under the current generation. `rewind` then handles
 //! those that conflict with the peer's own writes.
 
 use super::peer::Peer;
 use super::queue::Queue;
-use super::tables;
 use futures_util::future::try_join_all;
 use plinth_protocol::replication::{ChangeTimes, CopiesPage, CopyEnd, CopyEntry, CopyQueueName, CopyResult, Lane};
-use plinth_protocol::site::SiteRole;
 use plinth_protocol::site::calls::{Likeness, VersionFacts};
-use plinth_protocol::{Failure, GroupId, HybridTime};
+use plinth_protocol::{BucketId, Failure, GroupId, HybridTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -34,6 +32,18 @@ struct Fingerprint {
     failed_versions: u64,
 }
 
+impl Reviewed {
+    /// Has the next review ask about a bucket's versions again.
+    pub fn forget(&mut self, bucket: BucketId) {
+        self.0.retain(|(_, name), _| name.bucket != bucket);
+    }
+
+    /// Returns whether the last review has asked about all entries of a queue.
+    pub fn covers(&self, group: GroupId, queue: &CopyQueueName) -> bool {
+        self.0.contains_key(&(group, queue.clone()))
+    }
+}
+
 /// Reviews those queues of a standby that have changed since their last review. Returns whether there were any.
 pub(super) async fn review(peer: &Peer<'_>, reviewed: &mut Reviewed) -> Result<bool, Failure> {
     let mut earlier = std::mem::take(&mut reviewed.0);
@@ -48,7 +58,7 @@ pub(super) async fn review(peer: &Peer<'_>, reviewed: &mut Reviewed) -> Result<b
         };
         let is_new = earlier.get(&id) != Some(&fingerprint) || row.count(Lane::Unchecked).versions > 0;
         // One queue that is leased or damaged must not hold the others up.
-        if is_new && let Err(failure) = (Queue { peer, group, row: &row }).review().await {
+        if is_new && let Err(failure) = (Queue { client: peer.client, group, row: &row }).review(peer).await {
             outcome = Err(failure);
             continue;
         }
@@ -58,25 +68,10 @@ pub(super) async fn review(peer: &Peer<'_>, reviewed: &mut Reviewed) -> Result<b
     outcome
 }
 
-/// Makes the pair's buckets match the site's position. Before a bucket begins to take writes, its losing commits are
-/// hidden: a client could otherwise commit on top of one.
-pub(super) async fn align_buckets(peer: &Peer<'_>) -> Result<(), Failure> {
-    let (_, rows) = peer.client.unaligned_buckets(peer.site).await?;
-    if peer.site.position.role == SiteRole::Active && rows.iter().any(|row| row.rules().standing().is_standby) {
-        for (group, row) in peer.client.site_queues().await? {
-            tables::settle_alone(Queue { peer, group, row: &row }).await?;
-        }
-    }
-    peer.client.join_buckets(peer.site, &rows).await
-}
-
-/// Waits until an active site's queues have no stale entries. They have some if the site has failed over while it was a
-/// standby with unsent versions. No gateway sends replicas before this returns, because commits could overtake their
-/// files.
+/// Waits until an active site's buckets have finished their return, and its queues have no stale entries. They have some if the
+/// site has failed over while it was a standby with unsent versions. No gateway sends replicas before this returns, because
+/// losing commits could be sent, and commits could overtake their files.
 pub(super) async fn renew(peer: &Peer<'_>) {
-    if peer.site.position.fence == 0 {
-        return;
-    }
     loop {
         match renew_all(peer).await {
             Ok(false) => return,
@@ -87,51 +82,35 @@ pub(super) async fn renew(peer: &Peer<'_>) {
     }
 }
 
-/// Returns whether any queue had stale entries. The first gateway also queues them again, while the others only wait.
+/// Returns whether a bucket was not ready, or a queue had stale entries. The first gateway also queues those again, while the
+/// others only wait.
 async fn renew_all(peer: &Peer<'_>) -> Result<bool, Failure> {
+    let Peer { client, site, .. } = *peer;
+    let fence = site.position.fence;
+    // New entries get the generation that their shard knows, so the shards must learn the current one first.
+    if !client.unaligned_buckets(site).await?.1.is_empty() {
+        return Ok(true);
+    }
     let mut has_found = false;
-    for (group, row) in peer.client.site_queues().await? {
-        let queue = Queue { peer, group, row: &row };
-        if !queue.has_stale_entries().await? {
-            continue;
-        }
-        if peer.is_first_gateway() {
-            // New entries get the generation that their shard knows, so the shards must learn the current one first.
-            if !has_found {
-                align_buckets(peer).await?;
+    for (group, row) in client.site_queues().await? {
+        let queue = Queue { client, group, row: &row };
+        if fence > 0 && queue.has_stale_entries(fence).await? {
+            if peer.is_first_gateway() {
+                queue.renew(fence).await?;
             }
-            tables::settle_alone(queue).await?;
-            queue.renew().await?;
+            has_found = true;
         }
-        has_found = true;
     }
     Ok(has_found)
 }
 
 impl Queue<'_> {
-    async fn has_stale_entries(&self) -> Result<bool, Failure> {
-        for lane in Lane::UNSENT {
-            let mut after = None;
-            while let CopiesPage { entries, last: Some(last) } = self.page(lane, after).await? {
-                if entries.iter().any(|entry| self.is_stale(entry)) {
-                    return Ok(true);
-                }
-                // The other lanes are in the order of queueing, so their stale entries come first.
-                if !matches!(lane, Lane::Commits | Lane::Failed) {
-                    break;
-                }
-                after = Some(last);
-            }
-        }
-        Ok(false)
-    }
-
     /// Queues the stale entries again, without asking the peer.
-    async fn renew(&self) -> Result<(), Failure> {
+    async fn renew(&self, fence: u64) -> Result<(), Failure> {
         for lane in Lane::UNSENT {
             let mut after = None;
             while let CopiesPage { entries, last: Some(last) } = self.page(lane, after).await? {
-                self.requeue_stale(&entries).await?;
+                self.requeue_stale(&entries, fence).await?;
                 after = Some(last);
             }
         }
@@ -139,15 +118,15 @@ impl Queue<'_> {
     }
 
     /// Reviews all unsent entries of a standby's queue, and turns its unchecked notes into doubted ones.
-    async fn review(&self) -> Result<(), Failure> {
+    async fn review(&self, peer: &Peer<'_>) -> Result<(), Failure> {
         for lane in Lane::UNSENT {
             let mut after = None;
             while let CopiesPage { mut entries, last: Some(last) } = self.page(lane, after).await? {
                 // While a resync is adding entries, only the stale ones are reviewed. The review after the resync
                 // covers the rest.
-                entries.retain(|entry| self.is_stale(entry) || !self.row.holds().is_resyncing);
+                entries.retain(|entry| entry.is_stale(peer.site.position.fence) || !self.row.holds().is_resyncing);
                 for some in entries.chunks(ENTRIES_AT_A_TIME) {
-                    self.review_entries(some).await?;
+                    self.review_entries(peer, some).await?;
                 }
                 after = Some(last);
             }
@@ -156,14 +135,14 @@ impl Queue<'_> {
     }
 
     /// Asks the peer about some entries. Marks those that it has as sent, and queues the other stale ones again.
-    async fn review_entries(&self, entries: &[CopyEntry]) -> Result<(), Failure> {
+    async fn review_entries(&self, peer: &Peer<'_>, entries: &[CopyEntry]) -> Result<(), Failure> {
+        let fence = peer.site.position.fence;
         let bucket = self.row.name.bucket;
-        let rows =
-            try_join_all(entries.iter().map(|entry| self.peer.client.version_row(bucket, &entry.key, entry.version)))
-                .await?;
+        let rows = try_join_all(entries.iter().map(|entry| self.client.version_row(bucket, &entry.key, entry.version)))
+            .await?;
         let found: Vec<_> = entries.iter().zip(rows).filter_map(|(entry, row)| Some((entry, row?))).collect();
         let facts = found.iter().map(|(entry, row)| VersionFacts::of(&entry.key, row)).collect();
-        let likenesses = self.peer.compare(&self.row.bucket, facts).await?;
+        let likenesses = peer.compare(&self.row.bucket, facts).await?;
         let mut arrived = Vec::new();
         for ((entry, row), likeness) in found.into_iter().zip(likenesses) {
             // A result removes an entry from the queue only if it confirms the latest changes of the version's tags and
@@ -171,9 +150,7 @@ impl Queue<'_> {
             // not do.
             let changed = match likeness {
                 Likeness::Missing => continue,
-                Likeness::Same if self.peer.is_checking_keys() => {
-                    row.replicated.map(|all| all.changed).unwrap_or_default()
-                }
+                Likeness::Same if peer.is_checking_keys() => row.replicated.map(|all| all.changed).unwrap_or_default(),
                 Likeness::Same | Likeness::Different => ChangeTimes::default(),
             };
             arrived.push(CopyResult { changed, ..result(entry, CopyEnd::Stored(String::new())) });
@@ -182,16 +159,16 @@ impl Queue<'_> {
         // can't leave a commit that has arrived looking like one that the peer lacks. The second report is for failed
         // entries, which accept a result only after they are queued again.
         self.report(arrived.clone()).await?;
-        if !entries.iter().any(|entry| self.is_stale(entry)) {
+        if !entries.iter().any(|entry| entry.is_stale(fence)) {
             return Ok(());
         }
-        self.requeue_stale(entries).await?;
+        self.requeue_stale(entries, fence).await?;
         self.report(arrived).await
     }
 
-    async fn requeue_stale(&self, entries: &[CopyEntry]) -> Result<(), Failure> {
+    async fn requeue_stale(&self, entries: &[CopyEntry], fence: u64) -> Result<(), Failure> {
         self.report(
-            entries.iter().filter(|entry| self.is_stale(entry)).map(|entry| result(entry, CopyEnd::Kept)).collect(),
+            entries.iter().filter(|entry| entry.is_stale(fence)).map(|entry| result(entry, CopyEnd::Kept)).collect(),
         )
         .await
     }

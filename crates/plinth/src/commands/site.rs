@@ -3,8 +3,9 @@
 #![allow(rustdoc::bare_urls, reason = "the comments are the help of the command line")]
 
 use super::invocation::commands;
+use super::tables::AcceptInTables;
 use plinth_admin::site::requests::{
-    AcceptSiteChange, DrillSite, FailBackSite, FailOverSite, PairSite, ShowSite, UnpairSite, VerifySiteDrill,
+    DrillSite, FailBackSite, FailOverSite, PairSite, ShowSite, UnpairSite, VerifySiteDrill,
 };
 
 commands! {
@@ -22,7 +23,7 @@ commands! {
         /// erasure or a shred.
         ///
         /// Example: plinth site accept 3 --confirm orders
-        Accept(AcceptSiteChange),
+        Accept(AcceptInTables),
         /// Makes this site take the writes of all accounts of the pair. It needs nothing from the other site.
         ///
         /// Example: plinth site failover

@@ -23,7 +23,7 @@ use plinth_tables::{Entry, Index, Kind, Metadata, Name};
 use recovery::RecoverTable;
 use warehouse::{S3Options, Warehouse};
 
-pub use erasure::{ConfirmOrCheckCopy, StartErasureInTables};
+pub use erasure::{AcceptInTables, ConfirmOrCheckCopy, StartErasureInTables};
 pub use recovery::RecoverBucketWithTables;
 
 commands! {

@@ -142,6 +142,11 @@ impl LifecycleRule {
             && self.filter.selects(key, row)
     }
 
+    /// Returns whether the rule expires current objects that have no tags, as the files of tables are.
+    pub fn expires_untagged(&self) -> bool {
+        matches!(self.expiration, Some(Expiration::Days(_) | Expiration::Date(_))) && self.filter.tags.is_empty()
+    }
+
     /// Returns whether the rule has a transition.
     pub fn moves(&self) -> bool {
         !self.transitions.is_empty() || !self.noncurrent_transitions.is_empty()
@@ -152,7 +157,36 @@ impl LifecycleRule {
 /// feature level 20 they are the only sign.
 pub const UNMOVED_TEXT: &str = "versions keep their class until the next job";
 
+/// The words after which the result of a lifecycle job names the warehouses whose tables its rules would break.
+pub const WAREHOUSES_TEXT: &str = "a lifecycle rule expires current files of Iceberg tables in ";
+
 impl Lifecycle {
+    /// Returns the lifecycle rules with which a standby empties a bucket whose deletion its operator has accepted.
+    /// Object locks still apply.
+    pub fn emptying() -> Self {
+        let rule = |id: &str, expiration| LifecycleRule {
+            id: id.into(),
+            enabled: true,
+            filter: LifecycleFilter {
+                form: FilterForm::RulePrefix,
+                prefix: Some(String::new()),
+                tags: Vec::new(),
+                larger_than: None,
+                smaller_than: None,
+            },
+            expiration: Some(expiration),
+            noncurrent: Some(NoncurrentExpiration { days: 1, newer: None }),
+            abort_days: Some(1),
+            transitions: Vec::new(),
+            noncurrent_transitions: Vec::new(),
+        };
+        let rules = vec![
+            rule("deleted at the source", Expiration::Days(1)),
+            rule("deleted at the source: markers", Expiration::Markers(true)),
+        ];
+        Lifecycle { rules, minimum_varies: false }
+    }
+
     /// Returns the rules that are enabled.
     pub fn enabled(&self) -> impl Iterator<Item = &LifecycleRule> {
         self.rules.iter().filter(|rule| rule.enabled)
@@ -160,6 +194,10 @@ impl Lifecycle {
 
     /// Returns when a current version expires, and the first of the rules that say so.
     pub fn expiry(&self, key: &str, row: &ObjectRow, day_ms: u64) -> Option<(u64, &LifecycleRule)> {
+        // Without its catalog, a warehouse would lose the names of all tables.
+        if key == crate::replication::CATALOG_KEY && !row.marker && *self != Lifecycle::emptying() {
+            return None;
+        }
         let due = |rule: &LifecycleRule| rule.expiration.as_ref()?.due_ms(row, day_ms);
         let rules = self.enabled().filter_map(|rule| Some((due(rule)?, rule)));
         rules.filter(|(_, rule)| rule.filter.selects(key, row)).min_by_key(|(at_ms, _)| *at_ms)
@@ -212,6 +250,8 @@ record! {
         11 => upto: Option<PartBound>,
         /// What the last of the unmoved versions that were not admitted waits for.
         12 -> awaited: Option<String>,
+        /// The first warehouses in which a rule expires the files of tables.
+        13 -> warehouses: Option<Vec<String>>,
     }
 }
 

@@ -295,5 +295,7 @@ features! {
         /// The record of a restore says which changes are newer than the restore, and which buckets it has left incomplete.
         /// A restore announces its start, and buckets record when their settings change.
         GuardedRestores,
+        /// A bucket that returns to its pair rewinds before it follows, and a drill reads tables.
+        Rewinds,
     }
 }

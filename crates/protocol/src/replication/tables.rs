@@ -11,6 +11,12 @@ const ICEBERG_COMPRESSED_ENDING: &str = ".metadata.json.gz";
 const HUDI_FOLDER: &str = ".hoodie/";
 const PAIMON_FOLDER: &str = "snapshot/";
 const LANCE_FOLDER: &str = "_versions/";
+/// The folders of Paimon's tags, and of Lance's tags and branches. Each file there names a state of its table.
+const PAIMON_TAGS: &str = "tag/";
+const LANCE_REFERENCES: [&str; 2] = ["_refs/tags/", "_refs/branches/"];
+/// What stands between a table's folder and that of a branch, whose commits name the table's files.
+const PAIMON_BRANCH: &str = "branch/branch-";
+const LANCE_BRANCH: &str = "tree/";
 /// The files that writers overwrite to name a table's latest or earliest commit.
 const POINTER_NAMES: [&str; 5] =
     ["version-hint.text", "_last_checkpoint", "LATEST", "EARLIEST", "latest_version_hint.json"];
@@ -23,6 +29,19 @@ pub fn is_table_commit(key: &str) -> bool {
 /// Returns whether a key is one of the commits that shards recognise below feature level 20.
 pub fn is_delta_or_iceberg_commit(key: &str) -> bool {
     key.contains(DELTA_LOG) || ICEBERG_COMMIT_ENDINGS.iter().any(|ending| key.ends_with(ending))
+}
+
+/// Returns whether a key is a tag of Paimon or a reference of Lance. Shards take those for commits from feature level 22 on.
+pub fn is_tag(key: &str) -> bool {
+    tag_folder(key).is_some() && log_folder(key).is_none()
+}
+
+fn tag_folder(key: &str) -> Option<&str> {
+    let folder = folder_of(key);
+    let name = name_of(key);
+    let is_paimon = parent_of(folder, PAIMON_TAGS).is_some() && name.starts_with("tag-");
+    let is_lance = LANCE_REFERENCES.iter().any(|it| parent_of(folder, it).is_some()) && name.ends_with(".json");
+    (is_paimon || is_lance).then_some(folder)
 }
 
 /// Returns whether a commit, or the catalog, is overwritten whenever a table changes.
@@ -38,8 +57,12 @@ pub fn has_unique_name(key: &str) -> bool {
     is_metadata && name.contains('-')
 }
 
-/// Returns the folder of a commit, with its last slash. The commits of one folder keep their order.
+/// Returns the folder of a commit, with its last slash. The commits of one table keep their order.
 pub fn commit_folder(key: &str) -> Option<&str> {
+    log_folder(key).or_else(|| tag_folder(key))
+}
+
+fn log_folder(key: &str) -> Option<&str> {
     if let Some(at) = key.find(DELTA_LOG) {
         return Some(&key[..at + DELTA_LOG.len()]);
     }
@@ -66,8 +89,16 @@ fn hudi_folder(key: &str) -> Option<&str> {
 /// Returns the folder of the table that a commit belongs to. It is empty for a table at the top of its bucket.
 pub fn table_folder(key: &str) -> Option<&str> {
     let folder = commit_folder(key)?;
-    let names = [DELTA_LOG, ICEBERG_METADATA, HUDI_FOLDER, PAIMON_FOLDER, LANCE_FOLDER];
-    Some(names.into_iter().find_map(|name| parent_of(folder, name)).unwrap_or(folder))
+    let parent = |names: &[&str]| names.iter().find_map(|name| parent_of(folder, name));
+    let paimon = || parent(&[PAIMON_FOLDER, PAIMON_TAGS]).map(|it| without_branch(it, PAIMON_BRANCH));
+    let lance = || parent(&[LANCE_FOLDER]).map(|it| without_branch(it, LANCE_BRANCH)).or(parent(&LANCE_REFERENCES));
+    Some(parent(&[DELTA_LOG, ICEBERG_METADATA, HUDI_FOLDER]).or_else(paimon).or_else(lance).unwrap_or(folder))
+}
+
+/// Returns the folder of a table, given its own or that of one of its branches.
+fn without_branch<'a>(folder: &'a str, sign: &str) -> &'a str {
+    let is_branch = |at: &usize| (*at == 0 || folder[..*at].ends_with('/')) && folder.len() > at + sign.len();
+    folder.rmatch_indices(sign).map(|(at, _)| at).find(is_branch).map_or(folder, |at| &folder[..at])
 }
 
 /// Returns the parent of a folder, if the folder has this name.
@@ -112,6 +143,13 @@ mod tests {
             ("db/t/snapshot/snapshot-12", "db/t/snapshot/", "db/t/"),
             ("db/t/snapshot/LATEST", "db/t/snapshot/", "db/t/"),
             ("t.lance/_versions/18446744073709551614.manifest", "t.lance/_versions/", "t.lance/"),
+            ("db/t/branch/branch-fix/snapshot/snapshot-3", "db/t/branch/branch-fix/snapshot/", "db/t/"),
+            ("db/t/tag/tag-v1", "db/t/tag/", "db/t/"),
+            ("db/t/branch/branch-fix/tag/tag-v1", "db/t/branch/branch-fix/tag/", "db/t/"),
+            ("t.lance/tree/team/fix/_versions/2.manifest", "t.lance/tree/team/fix/_versions/", "t.lance/"),
+            ("t.lance/_refs/tags/v1.json", "t.lance/_refs/tags/", "t.lance/"),
+            ("t.lance/_refs/branches/fix.json", "t.lance/_refs/branches/", "t.lance/"),
+            ("db/tree/_versions/2.manifest", "db/tree/_versions/", "db/tree/"),
         ] {
             assert_eq!((commit_folder(key), table_folder(key)), (Some(folder), Some(table)), "{key}");
         }

@@ -4,14 +4,13 @@
 //! This file builds that rule. It also recognises the changes of a bucket's settings that could destroy versions, which
 //! a standby applies only after its operator has accepted them.
 
-use crate::bucket::lifecycle::{
-    Expiration, FilterForm, Lifecycle, LifecycleFilter, LifecycleRule, NoncurrentExpiration,
-};
+use crate::bucket::lifecycle::{FilterForm, Lifecycle};
 use crate::bucket::{BucketDocument, BucketRules, DocumentKind, DocumentName};
 use crate::ids::BucketId;
 use crate::object::BucketRow;
 use crate::object::lock::LockRule;
 use crate::replication::{Destination, ReplicationFilter, ReplicationRule, SiteBucket};
+use crate::site::rewind::Rewind;
 use crate::site::{SiteRole, SiteRow};
 use crate::wire::Wire;
 
@@ -97,6 +96,17 @@ impl BucketRules {
     pub fn is_site_standby(&self) -> bool {
         self.site_rule().is_some() && self.standing.as_ref().is_some_and(|standing| standing.is_standby)
     }
+
+    /// Returns whether the bucket refuses the writes of clients, because it is a standby or has not finished its return.
+    pub fn refuses_clients(&self) -> bool {
+        self.rewind.is_some() || self.standing.as_ref().is_some_and(|standing| standing.is_standby)
+    }
+
+    /// Returns whether the bucket refuses replicas, because its unsent changes are being judged: before it follows, and once
+    /// more before it takes writes.
+    pub fn is_rewinding(&self) -> bool {
+        self.rewind.is_some_and(|mark| mark != Rewind::Waiting || !self.is_site_standby())
+    }
 }
 
 impl LockRule {
@@ -119,33 +129,5 @@ impl BucketDocument {
     pub fn emptying() -> Self {
         let name = DocumentName { kind: DocumentKind::Lifecycle, id: String::new() };
         BucketDocument { name, content: Lifecycle::emptying().to_bytes() }
-    }
-}
-
-impl Lifecycle {
-    /// Returns the lifecycle rules with which a standby empties a bucket whose deletion its operator has accepted.
-    /// Object locks still apply.
-    pub fn emptying() -> Self {
-        let rule = |id: &str, expiration| LifecycleRule {
-            id: id.into(),
-            enabled: true,
-            filter: LifecycleFilter {
-                form: FilterForm::RulePrefix,
-                prefix: Some(String::new()),
-                tags: Vec::new(),
-                larger_than: None,
-                smaller_than: None,
-            },
-            expiration: Some(expiration),
-            noncurrent: Some(NoncurrentExpiration { days: 1, newer: None }),
-            abort_days: Some(1),
-            transitions: Vec::new(),
-            noncurrent_transitions: Vec::new(),
-        };
-        let rules = vec![
-            rule("deleted at the source", Expiration::Days(1)),
-            rule("deleted at the source: markers", Expiration::Markers(true)),
-        ];
-        Lifecycle { rules, minimum_varies: false }
     }
 }

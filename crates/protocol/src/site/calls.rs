@@ -67,7 +67,7 @@ record! {
         /// Some of the *doubted* keys, which may differ between the sites and must be compared. They are grouped by
         /// bucket name.
         2 => doubted: Vec<(String, Vec<String>)>,
-        /// The buckets in which the standby is still searching for versions that the active site lacks.
+        /// The buckets in which the standby is still searching for versions that the active site lacks, or is rewinding.
         3 => resyncing: Vec<String>,
         /// The standby asks for another copy. It has emptied a bucket that the active site deleted, and it can remove
         /// that bucket, or reuse its name, only while it applies a copy.

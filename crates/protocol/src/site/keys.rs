@@ -57,6 +57,11 @@ choice! {
         /// Hides a version that was never replicated. It moves to just before this time in its key's history, so that
         /// any later version becomes the current one.
         8 => Hide((VersionId, HybridTime)),
+        /// Removes a delete marker that was never replicated, and notes its key. From feature level 22 on.
+        9 => RemoveMarker(VersionId),
+        /// Stores the base of the key's table: a digest, and the time up to which it covers the table's files. From feature
+        /// level 22 on.
+        10 => StoreBase((VersionId, HybridTime)),
     }
 }
 

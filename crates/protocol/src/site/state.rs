@@ -147,6 +147,25 @@ record! {
         11 -> reads_all: bool,
         /// Absent unless both sites have feature level 20.
         12 -> contents: Option<DrillContents>,
+        /// Absent unless this site has feature level 22, and the other one at least 20.
+        13 -> tables: Option<DrillTables>,
+    }
+}
+
+record! {
+    /// What a drill has found by reading tables.
+    #[derive(Default)]
+    pub struct DrillTables {
+        /// Iceberg tables whose files were looked for at both sites.
+        1 => checked: u64,
+        /// Those that lack a file at either site.
+        2 => broken: u64,
+        /// Tables of other formats, and those that could not be read.
+        3 => unchecked: u64,
+        /// For the first buckets with broken tables, and with tables that were not checked: how many, and why. The lines name
+        /// no table, because not every role may see keys.
+        4 => broken_in: Vec<String>,
+        5 => unchecked_in: Vec<String>,
     }
 }
 

@@ -124,4 +124,5 @@ pub fn rewrites(samples: &mut Samples) {
     samples.grown(WHEN, plinth_protocol::bucket::lifecycle::LifecycleCursor { awaited: Some("room".into()), ..cursor });
     super::clock::add(samples);
     super::editions::add(samples);
+    super::site_checks::add_rewinds(samples);
 }

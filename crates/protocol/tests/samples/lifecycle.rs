@@ -73,6 +73,7 @@ fn rules(samples: &mut Samples) {
         after: None,
         upto: None,
         awaited: None,
+        warehouses: None,
     }]);
     samples.record([bucket_scan()]);
     samples.record([place]);

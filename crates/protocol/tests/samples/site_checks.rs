@@ -4,6 +4,7 @@ use super::Samples;
 use super::iam::shown;
 use super::sites::POSITION;
 use plinth_protocol::bucket::BucketRules;
+use plinth_protocol::bucket::lifecycle::LifecycleCursor;
 use plinth_protocol::keys::erasure::{ErasureRow, StartErasure};
 use plinth_protocol::meta::{Command, IamCommand, JobChange, JobCommand, JobRow, Outcome, ReportJob};
 use plinth_protocol::object::{Etag, ObjectRow};
@@ -12,6 +13,7 @@ use plinth_protocol::site::Position;
 use plinth_protocol::site::calls::*;
 use plinth_protocol::site::gaps::{Gap, GapKind};
 use plinth_protocol::site::keys::*;
+use plinth_protocol::site::rewind::{MoveMark, Rewind};
 use plinth_protocol::site::state::*;
 use plinth_protocol::{BucketId, HybridTime, RequestId, VersionId};
 
@@ -39,7 +41,7 @@ fn buckets(samples: &mut Samples) {
     samples.grown(WHEN, Resync { all_for_site: true, own_only: true, ..Resync::default() });
     let replica = Replica::parse("1,9,19660800,north,8,,,").unwrap();
     samples.grown(WHEN, Replica { is_from_outside: true, ..replica });
-    samples.numbered(&Lane::ALL[8..]);
+    samples.numbered(&Lane::ALL[8..15]);
     let count = LaneCount { versions: 2, bytes: 9, since: Some(TIME) };
     let lanes = SiteLanes {
         unchecked: count,
@@ -50,6 +52,7 @@ fn buckets(samples: &mut Samples) {
         stricter: count,
         hidden: count,
         surplus_at: Some(TIME),
+        bases: None,
     };
     let name = CopyQueueName { bucket: BUCKET, destination: Destination { target: "t".into(), bucket: "b".into() } };
     let of = Replication {
@@ -193,4 +196,25 @@ fn calls(samples: &mut Samples, follow: FollowKey) {
         SiteCall::Digests(("b".into(), vec![piece])),
         SiteCall::LostStripes,
     ]);
+}
+
+/// Adds what feature level 22 has added for returning sites.
+pub fn add_rewinds(samples: &mut Samples) {
+    const WHEN: &str = "with rewinds";
+    samples.numbered(Rewind::ALL);
+    samples.numbered(&Lane::ALL[15..]);
+    samples.grown(
+        WHEN,
+        BucketRules { rewind: Some(Rewind::Waiting), earlier_twin: Some(BUCKET), ..BucketRules::default() },
+    );
+    let step = shown(samples, MoveMark { from: Some(Rewind::Asking), to: Some(Rewind::Rewinding) });
+    samples.choice([ReplicationChange::Mark(step)]);
+    samples.choice([KeyAction::RemoveMarker(VERSION), KeyAction::StoreBase((VERSION, TIME))]);
+    let bases = Some(LaneCount { versions: 2, bytes: 0, since: Some(TIME) });
+    samples.grown(WHEN, SiteLanes { bases, ..SiteLanes::default() });
+    let lines = vec!["b: why".to_owned()];
+    let tables = DrillTables { checked: 3, broken: 1, unchecked: 2, broken_in: lines.clone(), unchecked_in: lines };
+    let tables = Some(shown(samples, tables));
+    samples.grown(WHEN, Drill { tables, ..Drill::default() });
+    samples.grown("with warehouses", LifecycleCursor { warehouses: Some(vec!["b".into()]), ..Default::default() });
 }

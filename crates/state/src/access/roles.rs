@@ -105,6 +105,8 @@ pub(crate) fn of_command(command: &Command) -> Permitted {
         Command::Job(JobCommand::CreateJob(create)) => match create.kind {
             JobKind::Encrypt | JobKind::Rekey => OFFICERS,
             JobKind::Clone | JobKind::Recover => ADMINISTRATORS,
+            // The end of a pair starts one.
+            JobKind::Resync => &[Operator, AccountAdministrator],
             _ => OPERATORS,
         },
         Command::Job(JobCommand::ControlJob(_)) => &[Operator, SecurityOfficer],

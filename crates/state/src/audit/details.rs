@@ -8,6 +8,7 @@ use plinth_protocol::iam::{AccountLimits, BucketAccess, Entity, Grantee, Permiss
 use plinth_protocol::meta::{PlanRequest, RetentionChange};
 use plinth_protocol::object::lock::LockRule;
 use plinth_protocol::replication::{ReplicationChange, ReplicationRule};
+use plinth_protocol::site::rewind::Rewind;
 use std::fmt::{Debug, Display};
 
 /// Returns the name of an enum's variant, without its fields.
@@ -155,6 +156,11 @@ pub(super) fn replication(change: &ReplicationChange) -> String {
         ReplicationChange::Leave => "no other site".into(),
         ReplicationChange::Twin(it) if it.is_compared => "compared with the other site".into(),
         ReplicationChange::Twin(_) | ReplicationChange::NewTwin(_) => "to be compared with the other site".into(),
+        ReplicationChange::Mark(it) => match it.to {
+            Some(Rewind::Asking | Rewind::Rewinding) => "its unsent changes are judged".into(),
+            Some(Rewind::Waiting) => "it follows, and keeps its unsent versions".into(),
+            None => "its return to the pair ends".into(),
+        },
         ReplicationChange::Remove => "no replication".into(),
         ReplicationChange::Resync(_) => "a resync begins".into(),
         ReplicationChange::Resynced(_) => "a resync ends".into(),

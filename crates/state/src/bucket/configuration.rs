@@ -16,6 +16,7 @@ use plinth_protocol::bucket::{
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::{ConfigureBucket, Outcome, Refusal, RefusalKind, Reply, SettleRules};
 use plinth_protocol::object::{BucketRow, BucketState};
+use plinth_protocol::replication::ReplicationChange;
 use plinth_protocol::{BucketId, HybridTime};
 
 /// Changes the rules, or refuses to. Documents only count as a revision.
@@ -96,6 +97,9 @@ impl<V: View> Apply<'_, V> {
         }
         if let Err(refusal) = change_rules(&mut rules, &configure.change) {
             return Ok(Outcome::Refused(refusal));
+        }
+        if let BucketChange::Replication(ReplicationChange::Join(join)) = &configure.change {
+            self.note_return(row.record.rules(), join, &mut rules)?;
         }
         decided!(self.change_documents(&mut row.record, &configure.change));
         (row.record.rules, row.record.unsettled) = (Some(Box::new(rules)), true);

@@ -23,6 +23,7 @@ use plinth_protocol::object::class::StorageClass;
 use plinth_protocol::repair::damage::MarkDisk;
 use plinth_protocol::replication::{ChangeCopies, CopyChange, Replica, ReplicationChange};
 use plinth_protocol::site::MoveSite;
+use plinth_protocol::site::keys::{KeyAction, KeyStep, SettleKeys};
 use plinth_protocol::site::state::SiteReport;
 use plinth_protocol::usage::UsageCommand;
 use plinth_protocol::{GROUP_SYSTEM, GroupId, NodeId, RequestId, Role};
@@ -261,7 +262,7 @@ commands! { apply, request, whole:
             if matches!(command.change, QueueChange::ReplayAfter(_)) { OrderedReplays } else { Events }, apply.change_queue(request, command);
         ChangeCopies(command) => Shards, if matches!(command.change, CopyChange::Retry(_) | CopyChange::GiveUp(_)) { OPERATORS } else { GATEWAYS }, Replication, apply.change_copies(command);
         QueueCopies(command) => Shards, GATEWAYS, Replication, apply.queue_copies(command);
-        SettleKeys(command) => Shards, GATEWAYS, SiteChecks, apply.settle_keys(command);
+        SettleKeys(command) => Shards, GATEWAYS, steps_feature(command), apply.settle_keys(command);
         CreateJob(create) => System, creators(create), job_feature(create.kind), apply.create_job(create);
         LeaseJob(take) => System, GATEWAYS, if take.part.is_some() { JobParts } else { Jobs }, apply.lease_job(take);
         DivideJob(divide) => System, GATEWAYS, JobParts, apply.divide_job(divide);
@@ -386,8 +387,9 @@ fn queue_callers(change: &QueueChange) -> &'static [Role] {
 fn configurers(change: &BucketChange) -> &'static [Role] {
     match change {
         BucketChange::Replication(ReplicationChange::Resync(_) | ReplicationChange::Accept(_)) => OPERATORS,
-        BucketChange::Replication(ReplicationChange::Leave) => OPERATORS,
-        BucketChange::Replication(ReplicationChange::Stand(_) | ReplicationChange::Join(_)) => GATEWAYS_AND_OPERATORS,
+        BucketChange::Replication(
+            ReplicationChange::Stand(_) | ReplicationChange::Join(_) | ReplicationChange::Leave,
+        ) => GATEWAYS_AND_OPERATORS,
         _ => GATEWAYS,
     }
 }
@@ -412,6 +414,7 @@ fn carriers(rules: &BucketRules) -> &'static [Role] {
 
 fn rules_feature(rules: &BucketRules) -> Feature {
     match &rules.replication {
+        _ if rules.rewind.is_some() || rules.earlier_twin.is_some() => Feature::Rewinds,
         _ if rules.twin.is_some() => Feature::SiteChecks,
         _ if rules.site_rule().is_some() => Feature::Sites,
         _ if rules.senders.is_some() => Feature::NamedSenders,
@@ -429,6 +432,11 @@ fn replica_feature(replica: &Replica) -> Feature {
         Replica { announces: true, .. } => Feature::NamedSenders,
         _ => Feature::Replication,
     }
+}
+
+fn steps_feature(command: &SettleKeys) -> Feature {
+    let is_of_rewind = |step: &KeyStep| matches!(step.action, KeyAction::RemoveMarker(_) | KeyAction::StoreBase(_));
+    if command.steps.iter().any(is_of_rewind) { Feature::Rewinds } else { Feature::SiteChecks }
 }
 
 fn move_feature(command: &MoveSite) -> Feature {
@@ -486,6 +494,7 @@ fn change_feature(change: &BucketChange) -> Feature {
         }
         BucketChange::Replication(ReplicationChange::Join(_) | ReplicationChange::Leave) => Feature::Sites,
         BucketChange::Replication(ReplicationChange::Twin(_) | ReplicationChange::NewTwin(_)) => Feature::SiteChecks,
+        BucketChange::Replication(ReplicationChange::Mark(_)) => Feature::Rewinds,
         BucketChange::Replication(ReplicationChange::Accept(_)) => Feature::NamedSenders,
         BucketChange::Replication(ReplicationChange::Configure(replication)) if replication.is_checked => {
             Feature::NamedSenders

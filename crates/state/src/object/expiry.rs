@@ -26,7 +26,9 @@ impl<V: View> Apply<'_, V> {
         }
         let mut expired = 0;
         for expiry in expire.expiries.iter().take(EXPIRIES_MAX) {
-            if let Some(version) = self.judged(expire.bucket, expiry)? {
+            if let Some(version) = self.judged(expire.bucket, expiry)?
+                && !self.is_served_by_peer(expire.bucket, expiry, &version.row)?
+            {
                 expired += u64::from(self.expire_version(request, expire.bucket, &expiry.key, version)?);
             }
         }

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use plinth_protocol::bucket::BucketRules;
 use plinth_protocol::events::{QUEUE_LEASE_MS, QueueError, QueueLease};
 use plinth_protocol::meta::{
-    LIST_ENTRIES_MAX, ObjectChange, Outcome, RULES_SITE_CHECKS, RULES_SPLIT_SAFE, RefusalKind,
+    LIST_ENTRIES_MAX, ObjectChange, Outcome, RULES_REWRITES, RULES_SITE_CHECKS, RULES_SPLIT_SAFE, RefusalKind,
 };
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::replication::*;
@@ -98,7 +98,10 @@ pub(crate) fn is_queued(row: &ObjectRow) -> bool {
 impl<V: View> Apply<'_, V> {
     /// Returns whether a key is a table's commit by the shard's rules.
     fn is_commit(&self, key: &str) -> bool {
-        if self.follows(RULES_SITE_CHECKS) { is_table_commit(key) } else { is_delta_or_iceberg_commit(key) }
+        match self.follows(RULES_SITE_CHECKS) {
+            true => is_table_commit(key) && (self.follows(RULES_REWRITES) || !is_tag(key)),
+            false => is_delta_or_iceberg_commit(key),
+        }
     }
 
     /// Notes the times of an entry that its lane has just counted.
@@ -426,6 +429,50 @@ impl<V: View> Apply<'_, V> {
         Ok(Outcome::Changed(queued))
     }
 
+    /// Gives a version what earlier pairs have recorded of it. Returns whether the row has changed.
+    ///
+    /// A hidden version stays hidden. A version that the other site once had does not count as unsent: if that site lacks it now, it
+    /// has deleted it, and a failback must not bring it back unnoticed. A source knows that only of the same twin as before, and
+    /// still offers the version again.
+    fn carry_over(
+        &mut self,
+        name: &CopyQueueName,
+        due: &Resync,
+        key: &str,
+        row: &mut ObjectRow,
+    ) -> Result<bool, StateError> {
+        let present = row.copy_for(&name.destination).map(|copy| (copy.lane, copy.stored.is_some()));
+        if !self.follows(RULES_REWRITES)
+            || present.is_some_and(|(lane, is_stored)| is_stored || !Lane::PENDING.contains(&lane))
+        {
+            return Ok(false);
+        }
+        let rules = self.rules(name.bucket)?;
+        let is_same_twin =
+            rules.twin.is_some_and(|it| !it.is_compared && it.peer_id.is_some() && it.peer_id == rules.earlier_twin);
+        let copies = row.replicated.iter().flat_map(|all| &all.copies);
+        let earlier =
+            Vec::from_iter(copies.filter(|it| it.destination.is_site() && it.destination != name.destination));
+        // A replica that was never queued for a site has come from one, unless it has arrived between the pairs.
+        let was_shared = earlier.iter().any(|copy| copy.stored.is_some()) || earlier.is_empty() && row.is_replica();
+        let lane = match earlier.last().map(|copy| copy.lane) {
+            Some(Lane::Hidden) if present.is_none() => {
+                return self.move_copy(name, key, row, Lane::Hidden, None).map(|()| true);
+            }
+            _ if !was_shared || row.is_hiding_marker() => return Ok(false),
+            _ if due.own_only && !row.is_replica() => Lane::Done,
+            _ if !due.own_only && is_same_twin => Lane::Old,
+            _ => return Ok(false),
+        };
+        match lane {
+            Lane::Done => self.move_copy(name, key, row, lane, None)?,
+            _ => self.queue_copy(name, key, row, lane)?,
+        }
+        let copies = row.replicated.iter_mut().flat_map(|all| &mut all.copies);
+        copies.filter(|copy| copy.destination == name.destination).for_each(|copy| copy.stored = Some(String::new()));
+        Ok(true)
+    }
+
     /// Does a resync's work on one version for the other site. Returns whether the row has changed.
     fn resync_for_site(
         &mut self,
@@ -434,6 +481,7 @@ impl<V: View> Apply<'_, V> {
         key: &str,
         row: &mut ObjectRow,
     ) -> Result<bool, StateError> {
+        let has_carried = self.carry_over(name, due, key, row)?;
         let wants_all = due.all || due.all_for_site;
         let rules = self.rules(name.bucket)?;
         // A standby's replicas come from the other site, and after the comparison so do all that were never queued.
@@ -459,7 +507,7 @@ impl<V: View> Apply<'_, V> {
         if is_due {
             self.queue_copy(name, key, row, Lane::Old)?;
         }
-        Ok(is_due)
+        Ok(is_due || has_carried)
     }
 
     pub(crate) fn change_copies(&mut self, command: &ChangeCopies) -> Result<Outcome, StateError> {
@@ -604,13 +652,27 @@ impl<V: View> Apply<'_, V> {
                     }
                 }
                 (Some(lane), _) => self.move_copy(name, &key, &mut version.row, lane, None)?,
-                (None, Some(all)) => all.copies.retain(|copy| copy.destination != name.destination),
+                (None, Some(all)) => {
+                    let is_remembered = name.destination.is_site() && self.follows(RULES_REWRITES);
+                    all.copies.retain_mut(|copy| {
+                        copy.destination != name.destination || is_remembered && outlive_queue(copy)
+                    });
+                }
                 (None, None) => {}
             }
             self.rewrite_version(name.bucket, &key, &version);
         }
         Ok(())
     }
+}
+
+/// Prepares a version's record for the end of its pair's queue. Returns whether a later pair needs the record, which it does if
+/// the version is hidden or has arrived.
+fn outlive_queue(copy: &mut RemoteCopy) -> bool {
+    if copy.stored.is_some() && copy.lane != Lane::Hidden {
+        copy.lane = Lane::Done;
+    }
+    matches!(copy.lane, Lane::Done | Lane::Hidden)
 }
 
 /// Returns the lane that keeps counting a version which is given up for the other site.

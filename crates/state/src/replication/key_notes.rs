@@ -1,22 +1,25 @@
 //! Notes the keys of a paired bucket that may differ at the other site, although no version of them waits to be sent.
 //!
-//! The notes are entries in four lanes of the queue for that site. Their keys have the layout of all entries:
+//! The notes are entries in five lanes of the queue for that site. Their keys have the layout of all entries:
 //!
 //! | lane                           | time of entry             | last 8 bytes                          |
 //! |--------------------------------|---------------------------|---------------------------------------|
 //! | `Unchecked`                    | when the key has changed  | the low half of the entry's version id |
 //! | `Doubted`, `Surplus`, `Erased` | 0                         | 0                                     |
+//! | `Bases`                        | 0                         | 0                                     |
 //!
 //! Unchecked keys are in the order of time, because they count as lag. The other lanes have one entry for each key, because
-//! they are gaps with a count, and must be found when the key is written again. `queued` has the time of every note.
+//! they are gaps with a count, and must be found when the key is written again. `queued` has the time of every note. A base
+//! says nothing of its key: it has a table's digest in place of a version id (`plinth_protocol::site::rewind`).
 
 use super::copy_queues::{QUEUE, UNTIMED, lane_from, name_key};
 use crate::StateError;
 use crate::machine::apply::{Apply, count_up};
 use crate::store::{Family, View, row_keys};
-use plinth_protocol::meta::{Command, Outcome, RULES_SITE_CHECKS, RefusalKind, RetentionChange};
+use plinth_protocol::meta::{Command, Outcome, RULES_REWRITES, RULES_SITE_CHECKS, RefusalKind, RetentionChange};
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::object::lock::{LegalHold, ObjectLock};
+use plinth_protocol::object::versions::Expiry;
 use plinth_protocol::replication::{CopyEntry, CopyQueue, CopyQueueName, Lane};
 use plinth_protocol::{BucketId, HybridTime, VersionId};
 
@@ -53,6 +56,23 @@ impl<V: View> Apply<'_, V> {
     /// admitted already, so no default and no quota applies to them.
     pub(crate) fn is_following(&mut self, bucket: BucketId) -> Result<bool, StateError> {
         Ok(self.follows(RULES_SITE_CHECKS) && self.rules(bucket)?.is_site_standby())
+    }
+
+    /// Returns whether the other site still serves a version, because it lacks the one that has replaced it here.
+    pub(crate) fn is_served_by_peer(
+        &mut self,
+        bucket: BucketId,
+        expiry: &Expiry,
+        row: &ObjectRow,
+    ) -> Result<bool, StateError> {
+        let site = self.site_queue(bucket)?.filter(|_| self.follows(RULES_REWRITES));
+        let Some((site, time)) = site.map(|it| it.name.destination).zip(expiry.successor) else { return Ok(false) };
+        let successor: Option<ObjectRow> =
+            match self.read(Family::Versions, &row_keys::history(bucket, &expiry.key, time))? {
+                None => self.read(Family::Objects, &row_keys::object(bucket, &expiry.key))?,
+                noncurrent => noncurrent,
+            };
+        Ok(!row.is_unsent(&site) && successor.is_some_and(|it| it.is_unsent(&site)))
     }
 
     /// Notes that the latest version of a key has changed, and that no queued version says so.
@@ -154,6 +174,16 @@ impl<V: View> Apply<'_, V> {
         self.put_entry(name, lane, &note(key, version, self.now))
     }
 
+    /// Stores a table's base under the key of one of its commits.
+    pub(super) fn put_base(
+        &mut self,
+        name: &CopyQueueName,
+        key: &str,
+        (digest, covers): (VersionId, HybridTime),
+    ) -> Result<(), StateError> {
+        self.put_entry(name, Lane::Bases, &note(key, digest, covers))
+    }
+
     fn put_entry(&mut self, name: &CopyQueueName, lane: Lane, entry: &CopyEntry) -> Result<(), StateError> {
         let rules = self.rules(name.bucket)?;
         let Some(replication) = rules.replication.as_deref() else { return Ok(()) };
@@ -196,7 +226,7 @@ impl<V: View> Apply<'_, V> {
         entry: &CopyEntry,
     ) -> Result<(), StateError> {
         let place = note_key(name, lane, entry);
-        let is_of_keys = matches!(lane, Lane::Unchecked | Lane::Doubted | Lane::Surplus | Lane::Erased);
+        let is_of_keys = matches!(lane, Lane::Unchecked | Lane::Doubted | Lane::Surplus | Lane::Erased | Lane::Bases);
         if is_of_keys && self.read::<CopyEntry>(Family::Outbox, &place)?.as_ref() == Some(entry) {
             self.remove_entry(name, lane, place)?;
         }

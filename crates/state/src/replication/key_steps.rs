@@ -8,7 +8,7 @@ use crate::StateError;
 use crate::machine::apply::{Apply, decided, refuse};
 use crate::object::version_lookup::{self, Version};
 use crate::store::{Family, View, row_keys, rows};
-use plinth_protocol::meta::{Outcome, RefusalKind};
+use plinth_protocol::meta::{Outcome, RULES_REWRITES, RefusalKind};
 use plinth_protocol::object::lock::LegalHold;
 use plinth_protocol::object::{Etag, ObjectRow};
 use plinth_protocol::replication::{CopyEntry, CopyQueueName, Lane, Origin, Replicated, TOMBSTONE_MS};
@@ -37,7 +37,10 @@ impl<V: View> Apply<'_, V> {
             return Ok(refuse(RefusalKind::StaleEpoch, "the shard does not know the pair or its feature level yet"));
         };
         // Until a resync has queued the versions that only this site has, they would look like surplus.
-        let follows = site.is_standby && self.rules(bucket)?.resync.is_none();
+        let rules = self.rules(bucket)?;
+        let follows = site.is_standby && rules.resync.is_none() && !rules.is_rewinding();
+        // A gateway that has missed the end of a return must not take the new writes of clients for unsent ones.
+        let is_closed = rules.refuses_clients() || !self.follows(RULES_REWRITES);
         let mut moves_left = MOVES_MAX;
         let mut results = Vec::with_capacity(command.steps.len());
         for step in &command.steps {
@@ -53,8 +56,15 @@ impl<V: View> Apply<'_, V> {
                 KeyAction::Resend(id) | KeyAction::Restate(id) | KeyAction::NoteStricter(id) => {
                     self.requeue(&key, *id, &step.action).map(done)?
                 }
-                KeyAction::Hide((id, below)) => self.hide(&key, *id, *below)?,
-                KeyAction::Forget(_) | KeyAction::Follow(_) | KeyAction::Accept(_) => KeyResult::Again,
+                KeyAction::Hide((id, below)) if is_closed => self.hide(&key, *id, *below)?,
+                KeyAction::RemoveMarker(id) if is_closed => self.remove_marker(&key, *id)?,
+                KeyAction::StoreBase(base) if is_closed => self.put_base(key.queue, key.name, *base).map(done)?,
+                KeyAction::Forget(_)
+                | KeyAction::Follow(_)
+                | KeyAction::Accept(_)
+                | KeyAction::Hide(_)
+                | KeyAction::RemoveMarker(_)
+                | KeyAction::StoreBase(_) => KeyResult::Again,
             });
         }
         Ok(Outcome::Settled(results))
@@ -75,6 +85,21 @@ impl<V: View> Apply<'_, V> {
 
     fn latest(&self, key: &Key<'_>) -> Result<Option<Version>, StateError> {
         version_lookup::find(self, key.bucket, key.name, None)
+    }
+
+    /// Returns whether a version waits for the failback. An unsent delete marker does not: a table of the other site may name
+    /// the file that it hides.
+    fn is_kept_unsent(&self, key: &Key<'_>, row: &ObjectRow) -> bool {
+        row.is_unsent(&key.queue.destination) && !(row.marker && self.follows(RULES_REWRITES))
+    }
+
+    /// Removes a delete marker that the other site lacks.
+    fn remove_marker(&mut self, key: &Key<'_>, id: VersionId) -> Result<KeyResult, StateError> {
+        let found = version_lookup::find(self, key.bucket, key.name, Some(id))?;
+        let Some(marker) = found.filter(|it| it.row.marker && it.row.is_unsent(&key.queue.destination)) else {
+            return Ok(KeyResult::Done);
+        };
+        Ok(self.remove(key.bucket, key.name, marker, false)?.map_or(KeyResult::Blocked, |()| KeyResult::Done))
     }
 
     /// Makes a standby's key answer as the active site's does, or records why it does not.
@@ -99,9 +124,9 @@ impl<V: View> Apply<'_, V> {
         let served = own.as_ref().filter(|row| !row.marker).map(ObjectRow::replica_id);
         let wanted_object = wanted.filter(|it| !it.marker).map(|it| it.version);
         // An unsent version is a gap of its own, and wins after the failback.
-        let is_ahead = own.as_ref().is_some_and(|row| {
-            row.is_unsent(&key.queue.destination) && wanted.is_none_or(|it| it.time < row.origin_time())
-        });
+        let is_ahead = own
+            .as_ref()
+            .is_some_and(|row| self.is_kept_unsent(key, row) && wanted.is_none_or(|it| it.time < row.origin_time()));
         if served == wanted_object || is_ahead {
             return self.record_gap(key, None);
         }
@@ -148,7 +173,8 @@ impl<V: View> Apply<'_, V> {
             newest_first.push(rows::decode(Family::Versions, &row)?);
         }
         let site = &key.queue.destination;
-        let is_above = |row: &&ObjectRow| wanted.is_none_or(|it| row.modified > it.modified) && !row.is_unsent(site);
+        let is_above =
+            |row: &&ObjectRow| wanted.is_none_or(|it| row.modified > it.modified) && !self.is_kept_unsent(key, row);
         Ok(newest_first.iter().take_while(is_above).any(|row| !row.marker && !row.is_hidden(site)))
     }
 
@@ -175,7 +201,7 @@ impl<V: View> Apply<'_, V> {
 
     /// Takes versions off the top of a key until it answers with the wanted version, or as absent if that is no object.
     ///
-    /// It deletes only objects that had arrived by the time `accepted`, and stops at an unsent version. An object that must
+    /// It deletes only objects that had arrived by the time `accepted`, and stops at an unsent object. An object that must
     /// stay stored is hidden.
     fn uncover(
         &mut self,
@@ -190,7 +216,7 @@ impl<V: View> Apply<'_, V> {
             let is_reached = wanted.map_or(top.row.marker, |wanted| top.row.modified <= wanted.modified);
             let is_deletable = !top.row.is_hidden(site);
             let is_unaccepted = is_deletable && !top.row.marker && Some(top.row.shown_from()) > accepted;
-            if is_reached || is_unaccepted || top.row.is_unsent(site) {
+            if is_reached || is_unaccepted || self.is_kept_unsent(key, &top.row) {
                 break;
             }
             let Some(left) = moves_left.checked_sub(1) else { return Ok(KeyResult::Again) };

@@ -62,6 +62,10 @@ pub(crate) fn change_rules(rules: &mut BucketRules, change: &ReplicationChange) 
             rules.resync = Some(Resync { revision, existing: true, all_for_site, own_only, ..due });
             rules.twin = Some(*twin);
         }
+        ReplicationChange::Mark(step) if step.from != rules.rewind || step.to.is_some() && !rules.is_site_standby() => {
+            return Err(refusal(RefusalKind::PreconditionFailed, "the bucket's return has gone on meanwhile"));
+        }
+        ReplicationChange::Mark(step) => rules.rewind = step.to,
         ReplicationChange::Leave if site.is_none() => {}
         ReplicationChange::Leave => leave_site(rules),
         ReplicationChange::Stand(_) if site.is_some() => {
@@ -117,6 +121,10 @@ fn join_site(rules: &mut BucketRules, join: &SiteBucket, revision: u64) {
 }
 
 fn leave_site(rules: &mut BucketRules) {
+    // A replica that is still on its way must not reach tables whose unsent commits were just allowed to stay.
+    if rules.rewind.take().is_some() {
+        rules.standing.iter_mut().for_each(|standing| standing.generation = standing.generation.saturating_add(1));
+    }
     rules.replication.iter_mut().for_each(|all| all.rules.retain(|rule| !rule.destination.is_site()));
     rules.standing.iter_mut().for_each(|standing| standing.is_standby = false);
     rules.twin.iter_mut().for_each(|twin| twin.is_compared = false);
@@ -169,12 +177,12 @@ impl<V: View> Apply<'_, V> {
         Err(refusal(RefusalKind::StaleEpoch, text))
     }
 
-    /// Refuses a client on a standby, and a replica that is fenced or from the future.
+    /// Refuses a client on a standby, and a replica that is fenced, comes before a rewind has ended, or is from the future.
     pub(crate) fn check_writer(&mut self, bucket: BucketId, replica: Option<&Replica>) -> Decided<()> {
         let rules = self.rules(bucket)?;
         let Some(replica) = replica else {
-            let is_standby = rules.standing.as_ref().is_some_and(|standing| standing.is_standby);
-            return Ok(if is_standby { Err(refusal(RefusalKind::Standby, "it takes only replicas")) } else { Ok(()) });
+            let refused = rules.refuses_clients().then(|| refusal(RefusalKind::Standby, "it takes only replicas"));
+            return Ok(refused.map_or(Ok(()), Err));
         };
         let (generation, ChangeTimes { tags, retention, legal_hold }) = (rules.standing().generation, replica.changed);
         let latest = Some(replica.origin.time).max(tags).max(retention).max(legal_hold);
@@ -190,6 +198,7 @@ impl<V: View> Apply<'_, V> {
             Ok(_) if replica.generation < generation => {
                 refusal(RefusalKind::StaleGeneration, format!("the bucket is in generation {generation}"))
             }
+            Ok(_) if rules.is_rewinding() => refusal(RefusalKind::Standby, "its unsent changes are being judged"),
             Ok(_) => match latest > Some(self.now.after(SOURCE_AHEAD_MS_MAX)) {
                 true => refusal(RefusalKind::SourceInFuture, "the source's time is in the future"),
                 false => return Ok(Ok(())),

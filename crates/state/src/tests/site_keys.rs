@@ -4,9 +4,10 @@ use super::*;
 use crate::check_row;
 use plinth_protocol::bucket::{BucketRules, Versioning};
 use plinth_protocol::object::lock::{DefaultRetention, LegalHold, LockRule, ObjectLock, RetentionMode};
-use plinth_protocol::object::versions::VersionsQuery;
+use plinth_protocol::object::versions::{Expire, Expiry, VersionsQuery};
 use plinth_protocol::replication::{Replica, *};
 use plinth_protocol::site::keys::*;
+use plinth_protocol::site::rewind::Rewind;
 
 type Shard = super::Replica<MemoryStore>;
 
@@ -15,11 +16,23 @@ fn name() -> CopyQueueName {
 }
 
 fn take_role(shard: &mut Shard, revision: u64, is_standby: bool, lock: LockRule) {
+    learn(shard, rules_of(revision, is_standby, lock));
+}
+
+fn take_mark(shard: &mut Shard, revision: u64, is_standby: bool, rewind: Option<Rewind>) {
+    learn(shard, BucketRules { rewind, ..rules_of(revision, is_standby, LockRule::default()) });
+}
+
+fn rules_of(revision: u64, is_standby: bool, lock: LockRule) -> BucketRules {
     let join =
         SiteBucket { destination: name().destination, account: "a".into(), generation: 0, is_standby, is_empty: true };
     let mut rules =
         BucketRules { versioning: Some(Versioning::Enabled), lock: Some(lock), revision, ..BucketRules::default() };
     crate::replication::replicas::change_rules(&mut rules, &ReplicationChange::Join(join)).unwrap();
+    rules
+}
+
+fn learn(shard: &mut Shard, rules: BucketRules) {
     assert_eq!(shard.run(BucketCommand::LearnRules(LearnRules { bucket: BUCKET, rules }).into()), Outcome::Done);
 }
 
@@ -239,4 +252,44 @@ fn a_change_that_overtakes_a_refused_one_is_still_sent() {
     assert_eq!((entries(&shard, Lane::New).len(), entries(&shard, Lane::Failed).len()), (1, 0));
     refuse(&mut shard, later);
     assert_eq!((entries(&shard, Lane::New).len(), entries(&shard, Lane::Failed).len()), (0, 1));
+}
+
+/// Returns an active site's shard whose key has the shared object 1 under an unsent delete marker, and that marker's row.
+fn with_unsent_marker() -> (Shard, ObjectRow) {
+    let mut shard = site(true);
+    assert_eq!(shard.run(ClusterCommand::RaiseRules(RULES_REWRITES).into()), Outcome::Done);
+    receive(&mut shard, 1, None);
+    take_mark(&mut shard, 2, false, None);
+    assert!(matches!(shard.run(ObjectCommand::DeleteObject(delete("k")).into()), Outcome::Removed(_)));
+    let marker = versions(&shard).remove(0);
+    (shard, marker)
+}
+
+#[test]
+fn a_returning_bucket_takes_replicas_after_its_rewind_and_writes_after_its_mark() {
+    let (mut shard, marker) = with_unsent_marker();
+    let removal = KeyAction::RemoveMarker(marker.version_id());
+    assert_eq!(step(&mut shard, removal.clone()), KeyResult::Again, "an open bucket keeps what clients write");
+    for (revision, mark) in [(3, Rewind::Asking), (4, Rewind::Rewinding)] {
+        take_mark(&mut shard, revision, true, Some(mark));
+        assert!(matches!(receive(&mut shard, 2, None), Outcome::Refused(_)), "{mark:?}");
+    }
+    assert_eq!((step(&mut shard, removal), ids(&shard)), (KeyResult::Done, vec![1]));
+    take_mark(&mut shard, 5, true, Some(Rewind::Waiting));
+    object_row(receive(&mut shard, 2, None));
+    take_mark(&mut shard, 6, false, Some(Rewind::Waiting));
+    let refused = shard.run(ObjectCommand::PutObject(put_inline("k", b"abc")).into());
+    assert!(matches!(refused, Outcome::Refused(refusal) if refusal.kind == RefusalKind::Standby));
+    take_mark(&mut shard, 7, false, None);
+    write(&mut shard, 900);
+}
+
+#[test]
+fn a_version_does_not_expire_while_the_other_site_serves_it() {
+    let (mut shard, marker) = with_unsent_marker();
+    let row = versions(&shard).remove(1);
+    let (version, request, successor) = (row.version_id(), row.request, Some(marker.modified));
+    let expiries = vec![Expiry { key: "k".into(), version, request, successor, tags: vec![] }];
+    let outcome = shard.run(JobCommand::Expire(Expire { bucket: BUCKET, revision: 2, expiries }).into());
+    assert_eq!((outcome, ids(&shard).len()), (Outcome::Changed(0), 2));
 }

@@ -90,7 +90,7 @@ pub(super) struct TableHistory {
     pub(super) promised: Option<u64>,
     /// The sites that have changed it since both were last seen to be equal.
     pub(super) writers: BTreeSet<usize>,
-    /// Whether a commit was deleted since then. The manual lets such a table lose its unsent commits.
+    /// Whether a commit was deleted since then, or a file undeleted. The manual lets such a table lose its unsent commits.
     pub(super) has_lost_commits: bool,
 }
 
@@ -106,7 +106,7 @@ pub(super) struct History {
     pub(super) deleted_ids: BTreeSet<String>,
     /// The keys that were erased, or of which a version or a delete marker was deleted by its id.
     pub(super) changed_by_id: BTreeSet<String>,
-    /// The files whose absence from their tables an exemption has excused.
+    /// The missing files and misplaced commits that were reported or excused.
     pub(super) excused_files: BTreeSet<String>,
     /// By folder.
     pub(super) tables: BTreeMap<&'static str, TableHistory>,

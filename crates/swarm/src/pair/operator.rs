@@ -88,7 +88,7 @@ impl Pair {
         self.check_status(site).await;
         let status = self.status(site).await?;
         let is_first_copy = !self.history.borrow().sites[site].has_been_complete && status.complete_ms().is_none();
-        let warning = Warning { has_gaps: status.warns(), is_first_copy };
+        let warning = Warning { has_gaps: status.warns(), has_surplus: status.counted("removed") > 0, is_first_copy };
         Some((status, warning))
     }
 
@@ -130,7 +130,7 @@ impl Pair {
         let before = self.list(1 - site).await?;
         let command =
             async |options: &str| self.sides[site].site.plinth(&format!("site failback --wait 30s{options}")).await;
-        let mut warning = Warning::default();
+        let mut warning = Warning { has_surplus: status.counted("removed") > 0, ..Warning::default() };
         // A command that has failed may still have moved the writes.
         let has_writes = async || self.status(site).await.is_some_and(|it| it.role() == "active");
         if command("").await.is_err() && !has_writes().await {

@@ -4,37 +4,48 @@ use super::history::Listing;
 use super::objects::NEW_PREFIX;
 use super::plan::{NAMES, TABLES};
 use super::sides::{Pair, Status};
-use super::tables::Table;
+use super::tables::{Flaw, Table};
 use crate::findings::{Exemption, Oracle};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// By how much a cluster's time may differ from that of its clocks, in milliseconds.
 const CLOCK_SLACK_MS: u64 = 1_500;
+
+/// The kinds of gap that count keys or versions.
+const GAP_KINDS: [&str; 5] = ["unsent", "removed", "erased", "conflict", "comparing"];
 
 /// What an operator was told before a site took the writes.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Warning {
     /// The status listed a gap of data, or called the site not ready.
     pub(super) has_gaps: bool,
+    /// It listed the gap `removed`.
+    pub(super) has_surplus: bool,
     /// The site's copy has not been complete since the sites were paired.
     pub(super) is_first_copy: bool,
 }
 
 impl Pair {
-    /// Returns what is wrong with a site's tables: for each flaw its text, and the file if one is missing.
-    async fn flaws(&self, site: usize) -> Vec<(String, Option<String>)> {
+    /// Returns whether a site may have lost a version of a key without a trace: by an erasure, by its id, or by the rule.
+    fn may_have_vanished(&self, key: &str) -> bool {
+        let history = self.history.borrow();
+        history.changed_by_id.contains(key) || self.plan.has_rule && history.is_rewritten(key)
+    }
+
+    /// Returns what is wrong with a site's tables.
+    async fn flaws(&self, site: usize) -> Vec<Flaw> {
         let mut all = Vec::new();
         let Some(listing) = self.list(site).await else { return all };
         for folder in TABLES {
             match (Table { pair: self, site, folder }).head(&listing).await {
-                Err(flaw) => all.push((flaw, None)),
+                Err(flaw) => all.push(flaw),
                 Ok(None) => {}
                 Ok(Some((key, commit))) => {
                     let history = self.history.borrow();
                     let is_missing =
                         |file: &String| listing.served(file).is_none() && !history.excused_files.contains(file);
                     let missing = commit.files.into_iter().filter(is_missing);
-                    all.extend(missing.map(|file| (format!("{key} lacks {file}"), Some(file))));
+                    all.extend(missing.map(|file| Flaw { text: format!("{key} lacks {file}"), key: file }));
                 }
             }
         }
@@ -51,24 +62,18 @@ impl Pair {
         if !self.accepts_writes(site).await {
             return;
         }
-        for (text, file) in flaws {
-            let exemption = file.as_ref().and_then(|file| {
-                let history = self.history.borrow();
-                match () {
-                    () if warning.has_gaps && history.changed_by_id.contains(file) => {
-                        Some(Exemption::TakenOverWithGaps)
-                    }
-                    () if warning.is_first_copy && history.is_rewritten(file) => Some(Exemption::FirstCopy),
-                    () => None,
-                }
-            });
-            match exemption.zip(file) {
-                Some((exemption, file)) => {
-                    self.excuse(exemption, &file);
-                    self.history.borrow_mut().excused_files.insert(file);
-                }
-                None => self.find(Oracle::Tables, format!("{} accepts writes, but {text}", NAMES[site])),
+        for Flaw { key, text } in flaws {
+            let is_deleted = self.history.borrow().is_rewritten(&key);
+            let is_changed_by_id = self.history.borrow().changed_by_id.contains(&key);
+            // A commit that the rule has deleted without a trace can be surplus. A file that the rule has deleted is never needed.
+            let is_listed =
+                is_changed_by_id || key.ends_with(".json") && warning.has_surplus && self.may_have_vanished(&key);
+            match () {
+                () if warning.has_gaps && is_listed => self.excuse(Exemption::TakenOverWithGaps, &key),
+                () if warning.is_first_copy && is_deleted => self.excuse(Exemption::FirstCopy, &key),
+                () => self.find(Oracle::Tables, format!("{} accepts writes, but {text}", NAMES[site])),
             }
+            self.history.borrow_mut().excused_files.insert(key);
         }
     }
 
@@ -80,15 +85,14 @@ impl Pair {
             history.written.get(id).is_some_and(|it| it.site == standby)
                 && !history.written.get(id).is_some_and(|it| it.is_arrival_recorded)
         });
-        let is_gone_there = history.changed_by_id.contains(key) || self.plan.has_rule && history.is_rewritten(key);
-        let kinds = [
-            ("unsent", is_unsent),
-            ("removed", is_gone_there && listing.served(key).is_some() || history.changed_by_id.contains(key)),
-            ("erased", history.sites[standby].erased.contains(key)),
-            ("conflict", !self.sides[standby].snapshots.borrow().is_empty()),
-            ("comparing", true),
+        let could_concern = [
+            is_unsent,
+            self.may_have_vanished(key),
+            history.sites[standby].erased.contains(key),
+            !self.sides[standby].snapshots.borrow().is_empty(),
+            true,
         ];
-        kinds.into_iter().filter(|(_, could)| *could).map(|(kind, _)| kind).collect()
+        GAP_KINDS.into_iter().zip(could_concern).filter(|(_, could)| *could).map(|(kind, _)| kind).collect()
     }
 
     /// The first promise: a standby answers each key as the active site did at the time that its status names, or later.
@@ -99,27 +103,32 @@ impl Pair {
         self.history.borrow_mut().sites[standby].has_been_complete = true;
         let listing = self.list(standby).await?;
         let after = self.status(standby).await.filter(|it| it.0["generation"] == before.0["generation"])?;
-        let theirs = self.list(active).await.unwrap_or_default();
+        let theirs = self.list(active).await;
         self.count("judged statuses", 1);
-        let mut left = BTreeMap::new();
-        for key in BTreeSet::from_iter([listing.keys(""), theirs.keys("")].concat()) {
-            if self.history.borrow().sites[active].has_answered(key, listing.served(key), since_ms) {
-                continue;
-            }
-            let is_counted = self.gaps_for(standby, &listing, key).into_iter().any(|kind| {
-                let left = left.entry(kind).or_insert_with(|| before.counted(kind).max(after.counted(kind)));
-                left.checked_sub(1).inspect(|fewer| *left = *fewer).is_some()
-            });
-            if !is_counted {
-                let answers = format!("{:?} and not {:?}", listing.served(key), theirs.served(key));
-                let gaps = &after.0["gaps"];
-                self.find(
-                    Oracle::Claims,
-                    format!("{} answers {key} with {answers}; its gaps are {gaps}", NAMES[standby]),
-                );
+        let keys = [listing.keys(""), theirs.iter().flat_map(|it| it.keys("")).collect()].concat();
+        let mut differing = Vec::new();
+        for key in BTreeSet::from_iter(keys) {
+            if !self.history.borrow().sites[active].has_answered(key, listing.served(key), since_ms) {
+                differing.push((key, self.gaps_for(standby, &listing, key)));
             }
         }
-        self.note_agreement(&before, since_ms, [&listing, &theirs]);
+        // For every choice of kinds, their gaps must count all the keys that no other kind could concern.
+        for choice in 0..1 << GAP_KINDS.len() {
+            let chosen = GAP_KINDS.iter().enumerate().filter(|(at, _)| choice >> at & 1 == 1);
+            let kinds = Vec::from_iter(chosen.map(|(_, kind)| *kind));
+            let counted: u64 = kinds.iter().map(|kind| before.counted(kind).max(after.counted(kind))).sum();
+            let concerned = differing.iter().filter(|(_, could)| could.iter().all(|kind| kinds.contains(kind)));
+            let keys = Vec::from_iter(concerned.map(|(key, _)| (*key, listing.served(key))));
+            if keys.len() as u64 > counted {
+                let text = format!(
+                    "{} has other answers for {keys:?}, and its gaps {kinds:?} count {counted}",
+                    NAMES[standby]
+                );
+                self.find(Oracle::Claims, text);
+                return None;
+            }
+        }
+        self.note_agreement(&before, since_ms, [&listing, &theirs?]);
         Some(())
     }
 

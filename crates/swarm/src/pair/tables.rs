@@ -22,6 +22,19 @@ pub(super) struct Commit {
     pub(super) files: Vec<String>,
 }
 
+/// Why a reader can't use a table.
+pub(super) struct Flaw {
+    /// The file or the commit that is missing or out of place.
+    pub(super) key: String,
+    pub(super) text: String,
+}
+
+impl Flaw {
+    fn new(key: &str, what: &str) -> Flaw {
+        Flaw { key: key.into(), text: format!("{key} {what}") }
+    }
+}
+
 /// A table at one site.
 pub(super) struct Table<'a> {
     pub(super) pair: &'a Pair,
@@ -47,21 +60,21 @@ impl Table<'_> {
     }
 
     /// Reads a key's current object. A version never changes, so one that its writer knows is not read again.
-    async fn read(&self, listing: &Listing, key: &str) -> Result<bytes::Bytes, String> {
-        let id = listing.served(key).ok_or_else(|| format!("{key} is missing"))?;
+    async fn read(&self, listing: &Listing, key: &str) -> Result<bytes::Bytes, Flaw> {
+        let id = listing.served(key).ok_or_else(|| Flaw::new(key, "is missing"))?;
         if let Some(body) = self.pair.history.borrow().written.get(id).and_then(|it| it.body.clone()) {
             return Ok(body);
         }
         let answer = self.pair.get(self.site, key, id).await;
-        if answer.has_object() { Ok(answer.body) } else { Err(format!("{key} gets {}", answer.summary())) }
+        if answer.has_object() { Ok(answer.body) } else { Err(Flaw::new(key, &format!("gets {}", answer.summary()))) }
     }
 
-    async fn read_commit(&self, listing: &Listing, key: &str) -> Result<Commit, String> {
-        serde_json::from_slice(&self.read(listing, key).await?).map_err(|_| format!("{key} is no commit"))
+    async fn read_commit(&self, listing: &Listing, key: &str) -> Result<Commit, Flaw> {
+        serde_json::from_slice(&self.read(listing, key).await?).map_err(|_| Flaw::new(key, "is no commit"))
     }
 
     /// Returns the newest commit with its key, or why a reader can't make sense of the log.
-    pub(super) async fn head(&self, listing: &Listing) -> Result<Option<(String, Commit)>, String> {
+    pub(super) async fn head(&self, listing: &Listing) -> Result<Option<(String, Commit)>, Flaw> {
         if self.has_pointer() {
             if listing.served(&self.pointer()).is_none() {
                 return Ok(None);
@@ -72,8 +85,9 @@ impl Table<'_> {
         let mut head: Option<(String, Commit)> = None;
         for key in listing.served_keys(&self.log()) {
             let commit = self.read_commit(listing, key).await?;
-            if let Some((before, _)) = head.filter(|(_, before)| commit.parent != Some(before.serial)) {
-                return Err(format!("{key} does not follow {before}"));
+            let is_excused = self.pair.history.borrow().excused_files.contains(key);
+            if let Some((before, _)) = head.filter(|(_, before)| commit.parent != Some(before.serial) && !is_excused) {
+                return Err(Flaw::new(key, &format!("does not follow {before}")));
             }
             head = Some((key.into(), commit));
         }
@@ -115,7 +129,7 @@ impl Table<'_> {
         let mut history = self.pair.history.borrow_mut();
         let table = history.tables.entry(self.folder).or_default();
         table.writers.insert(self.site);
-        table.has_lost_commits |= matches!(work, TableWork::TrimLog | TableWork::Recreate);
+        table.has_lost_commits |= matches!(work, TableWork::TrimLog | TableWork::Recreate | TableWork::Restore);
         table.promised = table.promised.filter(|_| table.writers.len() == 1 && !table.has_lost_commits);
     }
 

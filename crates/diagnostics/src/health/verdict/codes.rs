@@ -40,6 +40,7 @@ pub const CODES: &[(&str, &[&str])] = &[
     ("J601", &["WARN"]),
     ("J602", &["WARN"]),
     ("J603", &["WARN"]),
+    ("J604", &["WARN"]),
     ("K701", &["WARN"]),
     ("K702", &["WARN"]),
     ("K703", &["CRITICAL"]),

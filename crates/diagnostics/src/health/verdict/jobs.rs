@@ -1,6 +1,7 @@
 //! The health verdict's warnings about background work that is paused, fails or was left half done, and about pending shreds.
 
 use crate::wording::time_text;
+use plinth_protocol::bucket::lifecycle::WAREHOUSES_TEXT;
 use plinth_protocol::meta::{JobChange, JobKind, JobRow, JobState, ShardStat};
 use std::collections::BTreeSet;
 
@@ -16,7 +17,16 @@ pub(super) fn warnings(jobs: &[JobRow]) -> impl Iterator<Item = (&'static str, (
         let text = format!("shred {} is pending, {ordered}: it makes data permanently unreadable", job.id);
         ("K702", (text, format!("shred show {}", job.id)))
     });
-    paused(jobs).map(|warning| ("J601", warning)).chain(shreds).chain(failing(jobs).map(|warning| ("J602", warning)))
+    let others =
+        failing(jobs).map(|warning| ("J602", warning)).chain(expiring_tables(jobs).map(|warning| ("J604", warning)));
+    paused(jobs).map(|warning| ("J601", warning)).chain(shreds).chain(others)
+}
+
+/// Warns if the last lifecycle job has met a rule that expires the files of tables.
+fn expiring_tables(jobs: &[JobRow]) -> Option<(String, String)> {
+    let last = jobs.iter().rev().find(|job| job.kind == JobKind::Lifecycle && job.state == JobState::Done)?;
+    let (_, buckets) = last.result.as_ref()?.split_once(WAREHOUSES_TEXT)?;
+    Some((format!("{WAREHOUSES_TEXT}{buckets}"), format!("table check {}", buckets.split(',').next()?)))
 }
 
 /// Warns of a running job whose steps keep failing, and of recurring work whose last two jobs have failed.

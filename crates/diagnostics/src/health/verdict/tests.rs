@@ -914,6 +914,15 @@ fn a_job_that_keeps_failing_and_a_wrong_index_are_warnings() {
         let jobs = [ended.clone(), ended];
         assert_eq!(codes(&judge(&Collected { jobs: &jobs, ..scene.collected() })) == ["J602"], warns, "{result}");
     }
+    let expiring = format!("0 versions expired; {}lake, pond", plinth_protocol::bucket::lifecycle::WAREHOUSES_TEXT);
+    let jobs = [expiring, "0 versions expired".into()].map(|result| JobRow {
+        kind: JobKind::Lifecycle,
+        result: Some(result),
+        ..job(&Done)
+    });
+    let verdict = judge(&Collected { jobs: &jobs[..1], ..scene.collected() });
+    assert_eq!((codes(&verdict), verdict.reasons[0].next.as_str()), (vec!["J604"], "plinth table check lake"));
+    assert!(codes(&judge(&Collected { jobs: &jobs, ..scene.collected() })).is_empty(), "only the last job counts");
     scene.shards[0].wrong_index = Some(SHARD);
     assert_eq!(scene.verdict().reasons[0].next, "plinth shard reindex g1");
 }

@@ -26,9 +26,7 @@ pub(crate) async fn read(call: &Call<'_>, action: Action) -> S3Result<Option<Box
         return Box::pin(authorised(call, action)).await.map(|replica| Some(Box::new(replica)));
     }
     // The remembered row may be from before a failover.
-    if call.bucket()?.rules().standing.as_ref().is_some_and(|standing| standing.is_standby)
-        && Box::pin(call.store.rules(call.grant()?)).await?.standing().is_standby
-    {
+    if call.bucket()?.rules().refuses_clients() && Box::pin(call.store.rules(call.grant()?)).await?.refuses_clients() {
         return Err(RefusalKind::Standby.into());
     }
     Ok(None)
@@ -78,6 +76,7 @@ fn site_fence(call: &Call<'_>) -> Option<u64> {
 /// Checks that an operator has named the caller as a sender. Senders keep their versions pending after this refusal.
 pub(crate) async fn check_sender(call: &Call<'_>) -> S3Result<()> {
     let takes = |rules: &BucketRules| match &rules.senders {
+        _ if rules.is_rewinding() => false,
         _ if call.access.is_other_site() => {
             rules.is_site_standby() && call.access.directory().site().is_some_and(|site| !site.position.role.leads())
         }
@@ -85,8 +84,16 @@ pub(crate) async fn check_sender(call: &Call<'_>) -> S3Result<()> {
         None => !call.store.guards_replicas(),
     };
     // The remembered row may be from before the operator's command.
-    if takes(call.bucket()?.rules()) || takes(&call.store.rules(call.grant()?).await?) {
+    if takes(call.bucket()?.rules()) {
         return Ok(());
+    }
+    let rules = call.store.rules(call.grant()?).await?;
+    if takes(&rules) {
+        return Ok(());
+    }
+    if rules.is_rewinding() {
+        return Code::InvalidBucketState
+            .fail("The bucket takes no replicas until its site has judged its unsent changes.");
     }
     Code::InvalidBucketState.fail("The bucket takes no replicas from this principal: see plinth replication accept.")
 }

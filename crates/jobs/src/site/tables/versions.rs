@@ -1,11 +1,16 @@
-//! Lists versions, and tells for each one which of the two sites has it.
+//! Lists a returning bucket's unsent entries and its versions, and tells for each version which of the two sites has it.
 
 use crate::site::queue::Queue;
+use bytes::Bytes;
+use plinth_client::Client;
 use plinth_protocol::meta::LIST_ENTRIES_MAX;
-use plinth_protocol::object::ObjectRow;
 use plinth_protocol::object::versions::VersionsQuery;
-use plinth_protocol::replication::{Destination, Lane, commit_folder, has_unique_name};
-use plinth_protocol::{Failure, HybridTime, VersionId};
+use plinth_protocol::object::{BucketRow, ObjectRow};
+use plinth_protocol::replication::{
+    CATALOG_KEY, CopyEntry, CopyQueue, Destination, Lane, has_unique_name, table_folder,
+};
+use plinth_protocol::site::keys::{KeyResult, KeyStep};
+use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, VersionId};
 
 /// Entries of a page when one key is listed. The rest of the page has longer keys, which are not needed.
 const KEY_PAGE_ENTRIES_MAX: u32 = 64;
@@ -68,49 +73,110 @@ impl Version {
     }
 }
 
-/// Returns the unsent delete markers that hide an object which the active site serves.
-pub(super) fn unsent_deletions(versions: &[Version]) -> Vec<&Version> {
-    let mut all = Vec::new();
-    for of_key in versions.chunk_by(|one, other| one.key == other.key) {
-        if of_key.iter().find(|it| it.is_shared()).is_some_and(|theirs| !theirs.marker) {
-            all.extend(of_key.iter().take_while(|it| it.marker && it.whose == Whose::Unsent));
-        }
-    }
-    all
+/// Returns the table of which a key is a commit that could conflict with one of the active site: the table's folder, or the key
+/// of the catalog.
+pub(super) fn table_of(key: &str) -> Option<&str> {
+    table_folder(key).filter(|_| !has_unique_name(key)).or((key == CATALOG_KEY).then_some(CATALOG_KEY))
 }
 
-/// Returns all versions of a key, or of the commits in a folder.
-pub(super) async fn list(queue: Queue<'_>, scope: &str, is_folder: bool) -> Result<Vec<Version>, Failure> {
-    let mut pages = Pages::new(queue, scope);
-    // A table at the top of its bucket has an empty prefix. The delimiter keeps the listing from reading the whole
-    // bucket.
-    pages.query.delimiter = scope.is_empty().then(|| "/".into());
-    if !is_folder {
-        pages.query.limit = KEY_PAGE_ENTRIES_MAX;
+/// Returns the unsent delete markers among one key's versions that must go. A marker stays only if it hides an object of this site
+/// alone, and the active site serves nothing under the key.
+pub(super) fn needless_markers(versions: &[Version]) -> impl Iterator<Item = &Version> {
+    let is_served = versions.iter().find(|it| it.is_shared()).is_some_and(|theirs| !theirs.marker);
+    let hides_own = move |at: usize| versions[at..].iter().find(|it| !it.marker).is_some_and(|it| !it.is_shared());
+    let markers = versions.iter().enumerate().filter(|(_, it)| it.marker && it.whose == Whose::Unsent);
+    markers.filter(move |(at, _)| is_served || !hides_own(*at)).map(|(_, marker)| marker)
+}
+
+/// A returning bucket, with its queues for the other site.
+#[derive(Clone, Copy)]
+pub(in crate::site) struct Bucket<'a> {
+    pub client: &'a Client,
+    pub row: &'a BucketRow,
+    pub queues: &'a [(GroupId, CopyQueue)],
+    /// Whether the cluster still has its pair.
+    pub is_paired: bool,
+}
+
+impl<'a> Bucket<'a> {
+    /// Returns whether it has versions, or changes of them, that the other site lacks.
+    pub fn has_unsent(&self) -> bool {
+        self.queues.iter().any(|(_, queue)| queue.has_unsent())
     }
-    let is_in_scope = |it: &Version| if is_folder { commit_folder(&it.key) == Some(scope) } else { it.key == scope };
-    let mut all = Vec::new();
-    while let Some(page) = pages.next().await? {
-        all.extend(page.into_iter().filter(is_in_scope));
-        if !is_folder && pages.query.after.as_deref() != Some(scope) {
-            break;
+
+    pub(super) fn queues(&self) -> impl Iterator<Item = Queue<'a>> {
+        let client = self.client;
+        self.queues.iter().map(move |(group, row)| Queue { client, group: *group, row })
+    }
+
+    /// Commits steps. Fails if a shard does not take them, as it does once the bucket takes writes.
+    pub(super) async fn take_steps(&self, steps: Vec<KeyStep>) -> Result<Vec<KeyResult>, Failure> {
+        let results = self.client.settle_keys(self.row.bucket, steps).await?;
+        if results.contains(&KeyResult::Again) {
+            return Err(Failure::new(FailureKind::Conflict, format!("{} takes writes", self.row.name)));
         }
+        Ok(results)
     }
-    Ok(all)
+
+    /// Returns all versions of a key.
+    pub(super) async fn versions_of(&self, key: &str) -> Result<Vec<Version>, Failure> {
+        let mut pages = Pages::new(*self, key);
+        pages.query.limit = KEY_PAGE_ENTRIES_MAX;
+        let mut all = Vec::new();
+        while let Some(page) = pages.next().await? {
+            all.extend(page.into_iter().filter(|it| it.key == key));
+            if pages.query.after.as_deref() != Some(key) {
+                break;
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// A walk through some lanes of a bucket's queues.
+pub(super) struct Entries<'a> {
+    /// The lanes that are left. The last one is being read.
+    lanes: Vec<(Queue<'a>, Lane)>,
+    after: Option<Bytes>,
+}
+
+impl<'a> Entries<'a> {
+    pub fn new(bucket: Bucket<'a>, lanes: &[Lane]) -> Self {
+        let lanes = bucket.queues().flat_map(|queue| lanes.iter().map(move |lane| (queue, *lane)));
+        Entries { lanes: lanes.collect(), after: None }
+    }
+
+    /// Makes one through all unsent versions.
+    pub fn unsent(bucket: Bucket<'a>) -> Self {
+        Entries::new(bucket, &Lane::UNSENT)
+    }
+
+    /// Returns the next page.
+    pub async fn next(&mut self) -> Result<Option<Vec<CopyEntry>>, Failure> {
+        while let Some((queue, lane)) = self.lanes.last() {
+            let page = queue.page(*lane, self.after.take()).await?;
+            self.after = page.last;
+            if self.after.is_some() {
+                return Ok(Some(page.entries));
+            }
+            self.lanes.pop();
+        }
+        Ok(None)
+    }
 }
 
 /// A listing of the versions below a prefix.
 pub(super) struct Pages<'a> {
-    queue: Queue<'a>,
+    bucket: Bucket<'a>,
     query: VersionsQuery,
     has_ended: bool,
 }
 
 impl<'a> Pages<'a> {
     /// Makes one that has read nothing yet.
-    pub fn new(queue: Queue<'a>, prefix: &str) -> Self {
+    pub fn new(bucket: Bucket<'a>, prefix: &str) -> Self {
         let query = VersionsQuery {
-            bucket: queue.row.name.bucket,
+            bucket: bucket.row.bucket,
             prefix: prefix.into(),
             delimiter: None,
             after: None,
@@ -118,23 +184,21 @@ impl<'a> Pages<'a> {
             after_modified: None,
             limit: LIST_ENTRIES_MAX,
         };
-        Pages { queue, query, has_ended: false }
+        Pages { bucket, query, has_ended: false }
     }
 
     /// Returns the next page, with the versions of each key newest first.
     pub async fn next(&mut self) -> Result<Option<Vec<Version>>, Failure> {
-        if self.has_ended {
-            return Ok(None);
-        }
-        let page = self.queue.peer.client.versions(self.query.clone()).await?;
-        let last_entry = page.entries.last().map(|last| (last.key.clone(), Some(last.row.modified)));
-        let last = last_entry.max(page.prefixes.last().map(|prefix| (prefix.clone(), None)));
-        match last.filter(|_| page.more) {
-            Some((key, modified)) => (self.query.after, self.query.after_modified) = (Some(key), modified),
+        let Some(rule) = self.bucket.row.rules().site_rule().filter(|_| !self.has_ended) else { return Ok(None) };
+        let page = self.bucket.client.versions(self.query.clone()).await?;
+        match page.entries.last().filter(|_| page.more) {
+            Some(last) => {
+                self.query.after = Some(last.key.clone());
+                self.query.after_modified = Some(last.row.modified);
+            }
             None => self.has_ended = true,
         }
-        let site = &self.queue.row.name.destination;
-        Ok(Some(page.entries.into_iter().map(|entry| Version::of(entry.key, &entry.row, site)).collect()))
+        Ok(Some(page.entries.into_iter().map(|entry| Version::of(entry.key, &entry.row, &rule.destination)).collect()))
     }
 }
 

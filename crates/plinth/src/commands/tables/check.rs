@@ -39,6 +39,8 @@ impl Run for CheckTables {
                 notes.extend(warehouse.namespace_warning(&index, &name, &entry).map(|it| format!("{name}: {it}.\n")));
                 items.push(item);
             }
+            let warnings = warehouse.lifecycle_warnings(&index).await;
+            notes.extend(warnings.iter().map(|line| format!("{line}\n")));
             let has = |state| items.iter().any(|it| it.state == state);
             let exit = match () {
                 () if has(TableState::Broken) || has(TableState::Unknown) => Exit::Problem,
@@ -47,7 +49,7 @@ impl Run for CheckTables {
             };
             let rows = Vec::from_iter(items.iter().map(row));
             let text = columns::table(&["NAME", "STATE", "SNAPSHOTS", "FILES", "MISSING", "UNUSED"], &rows) + &notes;
-            Ok(Report { exit, ..Report::of(TableCheckList { items }, text) })
+            Ok(Report { exit, ..Report::of(TableCheckList { items, warnings }, text) })
         })
     }
 }

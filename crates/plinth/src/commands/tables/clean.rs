@@ -70,6 +70,11 @@ impl Run for CleanTables {
             let warehouse = Warehouse::open(&self.bucket, &self.s3, invocation, session).await?;
             let index = warehouse.index().await?;
             let tables = warehouse.choose(&index, self.table.as_deref())?;
+            // A standby takes no commits, and its own unused files must be listed all the same.
+            let may_expire = self.erasure_list.is_none() || {
+                let row = session.operator.client.bucket_now(&self.bucket).await?;
+                row.is_none_or(|row| !row.rules().refuses_clients())
+            };
             if self.older_than.is_zero() {
                 // S3's times are whole seconds, so a file of this second would not count as older.
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -80,7 +85,7 @@ impl Run for CleanTables {
             for (name, entry) in tables {
                 warehouse.progress(|| format!("{} expired", count_text(items.len() as u64, "table")));
                 let mut item = TableCleaning { name: name.to_string(), ..TableCleaning::default() };
-                let outcome = self.expire(&warehouse, name, entry, room, &mut item).await;
+                let outcome = self.expire(&warehouse, (name, entry), may_expire, room, &mut item).await;
                 let table = self.handle_outcome(outcome, &mut item)?;
                 room -= table.as_ref().map_or(0, |table| table.due.len());
                 expired.push(table);
@@ -139,8 +144,8 @@ impl CleanTables {
     async fn expire(
         &self,
         warehouse: &Warehouse,
-        name: Name,
-        entry: Entry,
+        (name, entry): (Name, Entry),
+        may_expire: bool,
         files_max: usize,
         item: &mut TableCleaning,
     ) -> Result<Expired, Error> {
@@ -149,7 +154,7 @@ impl CleanTables {
         }
         let began = warehouse.second().await?;
         // The table is first checked as it will be, so that a damaged one stays untouched, unless the damage expires.
-        let (mut table, expiry) = self.inspect(warehouse, &entry, Some(began)).await?;
+        let (mut table, expiry) = self.inspect(warehouse, &entry, may_expire.then_some(began)).await?;
         item.expired_snapshots = expiry.snapshots.len() as u64;
         item.expired_references = expiry.references.clone();
         if self.confirm.is_some() && !expiry.is_empty() {
@@ -304,7 +309,7 @@ impl CleanTables {
 }
 
 /// Returns whether a path within a location is a folder's marker, or hidden as Hadoop's tools hide files.
-fn is_hidden(path: &str) -> bool {
+pub(super) fn is_hidden(path: &str) -> bool {
     path.is_empty() || path.ends_with('/') || path.starts_with(['_', '.'])
 }
 

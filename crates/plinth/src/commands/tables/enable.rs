@@ -39,8 +39,10 @@ impl Run for EnableTables {
                     error.text
                 ),
             };
+            let warnings = warehouse.lifecycle_warnings(&warehouse.index().await.unwrap_or_default()).await;
+            text.extend(warnings.iter().map(|line| format!("{line}\n")));
             text += &format!("Next: plinth connect duckdb --warehouse {bucket}\n");
-            Ok(Report::of(answers::Warehouse { bucket, catalog, created, protected: protection.is_ok() }, text))
+            Ok(Report::of(answers::Warehouse { bucket, catalog, created, protected: protection.is_ok(), warnings }, text))
         })
     }
 }

@@ -1,16 +1,21 @@
-//! `plinth erasure start` and `confirm`, with the checks of Iceberg tables that a tenant's key allows.
+//! `plinth erasure start` and `confirm`, and `plinth site accept`, with the checks of Iceberg tables that a tenant's key allows.
 
+use super::clean::is_hidden;
 use super::inspection::Inspected;
+use super::listing::Version;
 use super::warehouse::{S3Options, Warehouse};
 use crate::commands::invocation::{Invocation, Run};
 use crate::operate::Session;
 use plinth_admin::keys::requests::{ConfirmErasure, ShowErasure, StartErasure};
 use plinth_admin::operations::{AnyOperation, Operation};
 use plinth_admin::report::Report;
+use plinth_admin::site::changes::erasure_in_tables;
+use plinth_admin::site::requests::AcceptSiteChange;
 use plinth_diagnostics::answer::Either;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::wording::count_text;
-use plinth_tables::{Kind, Location, NamedFile};
+use plinth_remote::parse_date;
+use plinth_tables::{Kind, Location, NamedFile, TABLE_FOLDERS};
 
 const DELTA_LOG: &str = "_delta_log/";
 
@@ -57,39 +62,15 @@ impl Run for StartErasureInTables {
             return Run::run(asked, invocation);
         }
         invocation.on_cluster(async |session| {
-            let mut preview = Operation::run(&StartErasure { confirm: None, ..asked.clone() }, &session.operator).await?;
-            let Either::First(found) = &preview.answer else { unreachable!("without a confirmation nothing is erased") };
-            let selected = Selected { keys: found.keys.clone(), prefixes: found.prefixes.clone() };
-            let mut findings = String::new();
-            let borrowed = async {
-                borrowed_file(&Warehouse::open(&asked.bucket, &self.s3, invocation, session).await?, &selected).await
+            let mut preview =
+                Operation::run(&StartErasure { confirm: None, ..asked.clone() }, &session.operator).await?;
+            let Either::First(found) = &preview.answer else {
+                unreachable!("without a confirmation nothing is erased")
             };
-            // The bucket may be no warehouse, or the key may be meant for another one.
-            if let Ok(Some(why)) = borrowed.await {
-                if asked.confirm.is_some() {
-                    let text = format!("{why}. Nothing was changed. To erase it anyway, add --allow-in-use");
-                    return Err(Error::new(ErrorCode::Conflict, text));
-                }
-                findings += &format!("REFUSED: {why}.\n");
-            }
-            for table in &found.tables {
-                let checked = async {
-                    let (warehouse, folder) = open(table, &self.s3, invocation, session).await?;
-                    require_unused(&warehouse, &folder, &selected).await
-                };
-                match checked.await {
-                    Ok(note) => findings += &format!("Checked: the table {table:?} uses none of these files.{note}\n"),
-                    Err(error) if asked.confirm.is_none() => findings += &format!("REFUSED in {table:?}: {}.\n", error.text),
-                    Err(error) => {
-                        let text = format!(
-                            "the keys are files of the table {table:?}, and {}. Nothing was changed. To erase them anyway, with \
-                             all other rows in them, add --allow-in-use",
-                            error.text
-                        );
-                        return Err(Error::new(ErrorCode::Conflict, text));
-                    }
-                }
-            }
+            let selected = Selected { keys: found.keys.clone(), prefixes: found.prefixes.clone() };
+            let check =
+                Check { bucket: &asked.bucket, s3: &self.s3, invocation, session, is_preview: asked.confirm.is_none() };
+            let findings = check.run(&found.tables, &selected).await?;
             if asked.confirm.is_none() {
                 preview.text.insert_str(0, &findings);
                 return Ok(preview.untyped());
@@ -105,6 +86,83 @@ impl Run for StartErasureInTables {
             };
             checked.run_untyped(&session.operator).await.map(|it| Report { text: findings + &it.text, ..it })
         })
+    }
+}
+
+/// The options of `plinth site accept`.
+#[derive(Debug, clap::Args)]
+pub struct AcceptInTables {
+    #[command(flatten)]
+    acceptance: AcceptSiteChange,
+    #[command(flatten)]
+    s3: S3Options,
+}
+
+impl Run for AcceptInTables {
+    fn run(&self, invocation: &Invocation) -> Result<Report, Error> {
+        let asked = &self.acceptance;
+        if !Warehouse::has_key() {
+            return Run::run(asked, invocation);
+        }
+        invocation.on_cluster(async |session| {
+            let Some(erasure) = erasure_in_tables(&session.operator, asked).await? else {
+                return asked.run_untyped(&session.operator).await;
+            };
+            let Either::First(found) = Operation::run(&erasure.preview, &session.operator).await?.answer else {
+                unreachable!("without a confirmation nothing is erased")
+            };
+            let check = Check { bucket: &asked.confirm, s3: &self.s3, invocation, session, is_preview: false };
+            let findings = check.run(&found.tables, &Selected { keys: found.keys, prefixes: found.prefixes }).await?;
+            let checked = AcceptSiteChange { allow_in_use: true, ..asked.clone() };
+            checked.run_untyped(&session.operator).await.map(|it| Report { text: findings + &it.text, ..it })
+        })
+    }
+}
+
+/// The check that no table uses the keys of an erasure.
+struct Check<'a> {
+    bucket: &'a str,
+    s3: &'a S3Options,
+    invocation: &'a Invocation,
+    session: &'a Session,
+    /// A refusal is then a finding, and no error.
+    is_preview: bool,
+}
+
+impl Check<'_> {
+    /// Checks the tables in whose folders the keys are, and those that may borrow them. Returns the findings.
+    async fn run(&self, tables: &[String], selected: &Selected) -> Result<String, Error> {
+        let Check { bucket, s3, invocation, session, is_preview } = *self;
+        let mut findings = String::new();
+        let borrowed =
+            async { borrowed_file(&Warehouse::open(bucket, s3, invocation, session).await?, selected).await };
+        // The bucket may be no warehouse, or the key may be meant for another one.
+        if let Ok(Some(why)) = borrowed.await {
+            if !is_preview {
+                let text = format!("{why}. Nothing was changed. To erase it anyway, add --allow-in-use");
+                return Err(Error::new(ErrorCode::Conflict, text));
+            }
+            findings += &format!("REFUSED: {why}.\n");
+        }
+        for table in tables {
+            let checked = async {
+                let (warehouse, folder) = open(table, s3, invocation, session).await?;
+                require_unused(&warehouse, &folder, selected).await
+            };
+            match checked.await {
+                Ok(note) => findings += &format!("Checked: the table {table:?} uses none of these files.{note}\n"),
+                Err(error) if is_preview => findings += &format!("REFUSED in {table:?}: {}.\n", error.text),
+                Err(error) => {
+                    let text = format!(
+                        "the keys are files of the table {table:?}, and {}. Nothing was changed. To erase them anyway, with all \
+                         other rows in them, add --allow-in-use",
+                        error.text
+                    );
+                    return Err(Error::new(ErrorCode::Conflict, text));
+                }
+            }
+        }
+        Ok(findings)
     }
 }
 
@@ -159,7 +217,7 @@ pub struct ConfirmOrCheckCopy {
     #[command(flatten)]
     confirmation: ConfirmErasure,
     /// For a copy `table:` of Iceberg: reads its manifests with a tenant's key, as `plinth table` does, and confirms only if none
-    /// names an erased file. Exit 8 otherwise.
+    /// names an erased file, and no unused data file from before the erasure is stored. Exit 8 otherwise.
     #[arg(long, conflicts_with = "reason")]
     check: bool,
     #[command(flatten)]
@@ -188,11 +246,11 @@ impl Run for ConfirmOrCheckCopy {
                     format!("erasure {id} is still deleting: try again after that"),
                 ));
             }
-            let count =
-                require_undescribed(&warehouse, &folder, &Selected { keys: erasure.keys, prefixes: erasure.prefixes })
-                    .await?;
+            let ordered_ms = parse_date(&erasure.ordered.at).unwrap_or(u64::MAX);
+            let selected = Selected { keys: erasure.keys, prefixes: erasure.prefixes };
+            let count = require_undescribed(&warehouse, &folder, &selected, ordered_ms).await?;
             let reason = format!(
-                "checked with a tenant's key: {} read, and none names an erased file",
+                "checked with a tenant's key: {} read, none names an erased file, and no older unused data file is stored",
                 count_text(count, "Avro file")
             );
             ConfirmErasure { reason, ..self.confirmation.clone() }.run_untyped(&session.operator).await
@@ -200,8 +258,14 @@ impl Run for ConfirmOrCheckCopy {
     }
 }
 
-/// Fails unless no version of any manifest or manifest list in a folder names a selected key. Returns how many there are.
-async fn require_undescribed(warehouse: &Warehouse, folder: &str, selected: &Selected) -> Result<u64, Error> {
+/// Fails unless no version of any manifest or manifest list in a folder names a selected key, and the folder has no
+/// unused data file from before the erasure. Returns how many manifests and lists there are.
+async fn require_undescribed(
+    warehouse: &Warehouse,
+    folder: &str,
+    selected: &Selected,
+    ordered_ms: u64,
+) -> Result<u64, Error> {
     let versions = warehouse.versions(folder).await?;
     let unknown = |error: Error| {
         let text = format!("the table can't be checked: {}. Look for yourself, and confirm with --reason", error.text);
@@ -227,7 +291,26 @@ async fn require_undescribed(warehouse: &Warehouse, folder: &str, selected: &Sel
     }
     // Only the table's metadata can tell that all its manifests are in this folder.
     if versions.iter().any(|it| it.stored.is_some()) {
-        inspect(warehouse, folder).await.map_err(unknown)?;
+        let table = inspect(warehouse, folder).await.map_err(unknown)?;
+        require_no_older_copy(&table, folder, &versions, ordered_ms)?;
     }
     Ok(count)
+}
+
+/// Fails if a folder has a version of a data file that its table does not use, and that was written before a time. An earlier
+/// compaction may have left the person's rows in such a file. A standby keeps it even if the other site has deleted it by its id.
+fn require_no_older_copy(table: &Inspected, folder: &str, versions: &[Version], before_ms: u64) -> Result<(), Error> {
+    let is_old = |version: &&Version| {
+        let path = &version.key[folder.len()..];
+        let is_data = !path.starts_with(TABLE_FOLDERS[1]) && !is_hidden(path) && !table.references.uses(&version.key);
+        is_data && version.stored.as_ref().is_some_and(|it| it.bytes > 0 && it.modified_ms / 1000 <= before_ms / 1000)
+    };
+    let Some(first) = versions.iter().find(is_old) else { return Ok(()) };
+    let text = format!(
+        "this site still stores {} from before the erasure that the table does not use, such as {:?}. They may have the same rows. \
+         Nothing was confirmed. Erase what plinth table clean --erasure-list lists here",
+        count_text(versions.iter().filter(is_old).count() as u64, "data file"),
+        first.key
+    );
+    Err(Error::new(ErrorCode::Unsound, text))
 }

@@ -6,6 +6,7 @@ use crate::operate::Session;
 use bytes::Bytes;
 use plinth_console::settings::origin_of;
 use plinth_diagnostics::error::{Error, ErrorCode, file_error};
+use plinth_remote::xml::Element;
 use plinth_remote::{Answer, Method, Remote, RemoteError, Request, Settings, encode};
 use plinth_tables::{Entry, INDEX_BYTES_MAX, INDEX_KEY, Index, METADATA_BYTES_MAX, Name};
 use serde_json::{Value, json};
@@ -134,6 +135,33 @@ impl Warehouse {
     /// Deletes an object. A bucket with versioning keeps its versions.
     pub async fn delete(&self, key: &str) -> Result<(), Error> {
         self.call(key, Request::new(Method::DELETE, &self.bucket, key)).await.map(drop)
+    }
+
+    /// Returns a warning for each lifecycle rule that expires current objects where the tables are.
+    pub async fn lifecycle_warnings(&self, index: &Index) -> Vec<String> {
+        let request = Request::new(Method::GET, &self.bucket, "").query("lifecycle", "");
+        let document = match self.remote.call(request).await.and_then(|it| it.document("LifecycleConfiguration")) {
+            Ok(document) => document,
+            Err(error) if error.code() == Some("NoSuchLifecycleConfiguration") => return Vec::new(),
+            Err(error) => {
+                return vec![format!("The lifecycle rules are not checked: {}.", self.failure("", &error).text)];
+            }
+        };
+        let warning = |rule: &Element| {
+            let expiration = rule.all("Expiration").next().filter(|_| rule.text_of("Status") == Some("Enabled"))?;
+            expiration.text_of("Days").or(expiration.text_of("Date"))?;
+            // A rule has its conditions in itself, in its filter, or in the filter's `And`.
+            let filter = rule.all("Filter").next().unwrap_or(rule);
+            let filter = filter.all("And").next().unwrap_or(filter);
+            let reaches =
+                filter.all("Tag").next().is_none() && index.is_reached_by(filter.text_of("Prefix").unwrap_or(""));
+            let id = rule.text_of("ID").filter(|_| reaches)?;
+            Some(format!(
+                "WARNING: the lifecycle rule {id:?} expires current objects where the tables are, whether or not a table uses them. \
+                 Give it another prefix, or let it expire only noncurrent versions."
+            ))
+        };
+        document.all("Rule").filter_map(warning).collect()
     }
 
     /// Returns the present second by the endpoint's clock. This machine's clock may be wrong, and the age of files must not be.

@@ -1,0 +1,242 @@
+//! A table's *base*: the proof that the active site has not changed a table since this site returned with unsent commits.
+//!
+//! The base digests each key in the table's folder with its current id, as if unsent commits and delete markers did not exist.
+//! Files that arrive later are ignored, but commits are not. The catalog's base covers `~catalog`, and the pointers of the tables
+//! that its unsent versions drop: a commit writes only its table's pointer.
+//!
+//! A base is void if the table's last shared commit lies under an unsent delete marker, as it does if the table was deleted here.
+//! It is also void if a replica has reached the folder since the first unsent commit, because the digest would include it.
+
+use super::versions::{Bucket, Entries, Pages, Version, Whose, table_of};
+use aws_lc_rs::digest;
+use plinth_protocol::cluster::map::Feature;
+use plinth_protocol::replication::{CATALOG_KEY, Lane};
+use plinth_protocol::site::keys::{KeyAction, KeyStep};
+use plinth_protocol::{Failure, FailureKind, HybridTime, VersionId};
+use plinth_tables::{INDEX_BYTES_MAX, Index};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The digest of a base that proves nothing.
+const VOID: VersionId = VersionId(1);
+
+#[derive(Clone)]
+struct Base {
+    /// The commit under whose key it is stored.
+    key: String,
+    digest: VersionId,
+    /// It covers the files that had arrived by this time. That is the latest arrival in the folder rather than a clock's reading,
+    /// because the folder may lie in shards whose clocks differ.
+    covers: HybridTime,
+}
+
+/// The bases of a bucket's tables, by folder.
+#[derive(Default)]
+pub(in crate::site) struct Bases(BTreeMap<String, Base>);
+
+impl Bases {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// Works out a table's digest from its versions, which come in the order of a listing.
+struct Survey<'a> {
+    table: &'a str,
+    covers: HybridTime,
+    sum: digest::Context,
+    /// The last key whose current version is in the sum.
+    counted: Option<String>,
+    /// All versions of the table's commits.
+    commits: Vec<Version>,
+    last_arrival: HybridTime,
+    last_replica: Option<HybridTime>,
+}
+
+impl<'a> Survey<'a> {
+    fn new(table: &'a str, base: Option<&Base>) -> Self {
+        Survey {
+            table,
+            covers: base.map_or(HybridTime(u64::MAX), |base| base.covers),
+            sum: digest::Context::new(&digest::SHA256),
+            counted: None,
+            commits: Vec::new(),
+            last_arrival: HybridTime(0),
+            last_replica: None,
+        }
+    }
+
+    fn handle_version(&mut self, version: Version) {
+        let table = table_of(&version.key);
+        let is_own_commit = table == Some(self.table);
+        self.last_arrival = self.last_arrival.max(version.arrived);
+        self.last_replica = self.last_replica.max((version.whose == Whose::Theirs).then_some(version.arrived));
+        let exists = version.is_shared() || version.whose == Whose::Unsent && !version.marker && table.is_none();
+        if exists && self.counted.as_ref() != Some(&version.key) {
+            self.counted = Some(version.key.clone());
+            if !version.marker && (is_own_commit || version.arrived <= self.covers) {
+                self.sum.update(&(version.key.len() as u64).to_be_bytes());
+                self.sum.update(version.key.as_bytes());
+                self.sum.update(&version.id.0.to_be_bytes());
+            }
+        }
+        self.commits.extend(is_own_commit.then_some(version));
+    }
+
+    fn first_unsent(&self) -> Option<&Version> {
+        self.commits.iter().filter(|it| it.is_contender()).min_by_key(|it| it.arrived)
+    }
+
+    fn digest(&self) -> VersionId {
+        let sum = self.sum.clone().finish();
+        VersionId(u128::from_be_bytes(*sum.as_ref().first_chunk().expect("SHA-256 has 32 bytes")))
+    }
+
+    /// Returns the base of the table as it is now, if it has unsent commits.
+    fn base(&self) -> Option<Base> {
+        let first = self.first_unsent()?;
+        let last_shared = self.commits.iter().filter(|it| it.is_shared() && !it.marker).max_by_key(|it| it.arrived);
+        let is_deleted = last_shared.is_some_and(|last| {
+            let deletes = |it: &Version| it.marker && it.whose == Whose::Unsent && it.modified > last.modified;
+            self.commits.iter().any(|it| it.key == last.key && deletes(it))
+        });
+        let is_void = is_deleted || self.last_replica > Some(first.arrived);
+        Some(Base {
+            key: first.key.clone(),
+            digest: if is_void { VOID } else { self.digest() },
+            covers: self.last_arrival,
+        })
+    }
+}
+
+/// Reads the stored bases of a bucket, if its cluster stores them.
+pub(super) async fn load(bucket: Bucket<'_>, bases: &mut Bases) -> Result<(), Failure> {
+    if !bucket.client.map().has(Feature::Rewinds) {
+        return Ok(());
+    }
+    bases.0.clear();
+    let mut entries = Entries::new(bucket, &[Lane::Bases]);
+    while let Some(page) = entries.next().await? {
+        for entry in page {
+            let Some((table, covers)) = table_of(&entry.key).zip(entry.queued) else { continue };
+            bases.0.insert(table.into(), Base { key: entry.key.clone(), digest: entry.version, covers });
+        }
+    }
+    Ok(())
+}
+
+async fn store(bucket: Bucket<'_>, bases: &mut Bases, table: &str, base: Base) -> Result<(), Failure> {
+    if bucket.client.map().has(Feature::Rewinds) {
+        let action = KeyAction::StoreBase((base.digest, base.covers));
+        bucket.take_steps(vec![KeyStep { key: base.key.clone(), action }]).await?;
+    }
+    bases.0.insert(table.into(), base);
+    Ok(())
+}
+
+/// Deletes the stored bases of a bucket.
+pub(in crate::site) async fn drop_bases(bucket: Bucket<'_>) -> Result<(), Failure> {
+    let mut entries = Entries::new(bucket, &[Lane::Bases]);
+    while let Some(page) = entries.next().await? {
+        let forget = |it| KeyAction::Forget((Lane::Bases, it));
+        bucket
+            .take_steps(page.into_iter().map(|it| KeyStep { key: it.key.clone(), action: forget(it) }).collect())
+            .await?;
+    }
+    Ok(())
+}
+
+/// Stores a table's base if it has none, and otherwise compares it. Returns all versions of the table's commits if its unsent ones
+/// must be hidden.
+pub(super) async fn commits_if_changed(
+    bucket: Bucket<'_>,
+    bases: &mut Bases,
+    table: &str,
+) -> Result<Option<Vec<Version>>, Failure> {
+    let stored = bases.0.get(table).cloned();
+    let mut survey = Survey::new(table, stored.as_ref());
+    if table == CATALOG_KEY {
+        bucket.versions_of(CATALOG_KEY).await?.into_iter().for_each(|version| survey.handle_version(version));
+        for key in dropped_pointers(bucket, &survey.commits).await? {
+            bucket.versions_of(&key).await?.into_iter().for_each(|version| survey.handle_version(version));
+        }
+    } else {
+        let mut pages = Pages::new(bucket, table);
+        while let Some(page) = pages.next().await? {
+            page.into_iter().for_each(|version| survey.handle_version(version));
+        }
+    }
+    let Some(fresh) = survey.base() else { return Ok(None) };
+    let base = match stored {
+        Some(stored) if stored.digest == survey.digest() => return Ok(None),
+        Some(stored) if stored.digest == VOID => return Ok(Some(survey.commits)),
+        // The table may change back while only some of its commits are hidden.
+        Some(stored) => Base { digest: VOID, ..stored },
+        None => fresh,
+    };
+    let is_void = base.digest == VOID;
+    store(bucket, bases, table, base).await?;
+    Ok(is_void.then_some(survey.commits))
+}
+
+/// Returns the pointers of the tables that the shared catalog has, and this site's newest one lacks.
+async fn dropped_pointers(bucket: Bucket<'_>, catalogs: &[Version]) -> Result<BTreeSet<String>, Failure> {
+    let own = catalogs.iter().find(|it| it.is_contender());
+    let Some((own, shared)) = own.zip(catalogs.iter().find(|it| it.is_shared())) else { return Ok(BTreeSet::new()) };
+    Ok(&pointers(bucket, shared).await? - &pointers(bucket, own).await?)
+}
+
+/// Returns the pointers of the tables in a version of the catalog. One that is gone or permanently unreadable has none.
+async fn pointers(bucket: Bucket<'_>, catalog: &Version) -> Result<BTreeSet<String>, Failure> {
+    let bytes = match bucket.client.version_bytes(bucket.row.bucket, CATALOG_KEY, catalog.id, INDEX_BYTES_MAX).await {
+        // The version's stripes are lost, or its encryption key belongs to a client or was shredded. A retry would never succeed,
+        // and would keep the bucket closed.
+        Err(failure) if matches!(failure.kind, FailureKind::Corrupt | FailureKind::Denied | FailureKind::Invalid) => {
+            None
+        }
+        read => read?,
+    };
+    let index = bytes.and_then(|bytes| Index::parse(&bucket.row.name, &bytes).ok()).unwrap_or_default();
+    Ok(index.named().map(|(_, entry)| entry.location.pointer_key()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::versions::tests::versions;
+    use super::Whose::*;
+    use super::*;
+
+    type Row<'a> = (&'a str, Whose, u64, u64);
+    const TABLE: [Row; 4] = [
+        ("t/_delta_log/0.json", Sent, 11, 11),
+        ("t/_delta_log/1.json", Unsent, 21, 21),
+        ("t/new", Unsent, 20, 20),
+        ("t/old", Sent, 10, 10),
+    ];
+
+    /// Surveys the table with further versions, which are later than its own.
+    fn survey(more: &[Row], base: Option<&Base>) -> Survey<'static> {
+        let mut all = versions(&[&TABLE, more].concat());
+        all.sort_by(|one, other| one.key.cmp(&other.key).then(other.id.cmp(&one.id)));
+        let mut survey = Survey::new("t/", base);
+        all.into_iter().for_each(|version| survey.handle_version(version));
+        survey
+    }
+
+    #[test]
+    fn a_base_changes_with_all_that_the_active_site_does_to_a_table_but_a_new_file() {
+        let base = survey(&[("t/old!", Unsent, 22, 22)], None).base().unwrap();
+        let holds = |more| survey(&[more], Some(&base)).digest() == base.digest;
+        assert!(holds(("t/other", Theirs, 15, 30)), "the unsent marker is gone, and a file has arrived");
+        assert!(!holds(("t/_delta_log/1.json", Theirs, 15, 30)));
+        assert!(!holds(("t/old!", Theirs, 15, 30)));
+        assert!(!holds(("t/old", Theirs, 15, 30)));
+    }
+
+    #[test]
+    fn a_base_is_void_if_the_table_was_deleted_here_or_a_replica_came_first() {
+        let is_void = |more| survey(&[more], None).base().unwrap().digest == VOID;
+        assert!(is_void(("t/_delta_log/0.json!", Unsent, 19, 19)));
+        assert!(is_void(("t/other", Theirs, 15, 30)));
+        assert!(!is_void(("t/other", Theirs, 15, 16)));
+    }
+}
