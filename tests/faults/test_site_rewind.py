@@ -1,12 +1,15 @@
 """A site that returns, and an erasure that the standby accepts, leave the tables of PyIceberg and delta-rs whole."""
 
+import io
+
 import pyarrow
+import pyarrow.parquet
 import pytest
 
 from paired_sites import BUCKET, assert_equal_once_caught_up, gaps_of
 from polling import let_pass, until
 from table_commands import expire_noncurrent, holders, run, versions
-from test_site_clashes import part, unpair
+from test_site_clashes import part, reunite, unpair
 
 pytestmark = pytest.mark.seconds(40)
 
@@ -58,6 +61,14 @@ def assert_tables(site, numbers):
     assert (site.iceberg_numbers(), site.delta().numbers()) == (numbers, numbers)
 
 
+def expire_by_rule(site, older_log):
+    """Returns once a rule for noncurrent versions has run, and has deleted this version of the key `log`."""
+    let_pass(3, "all noncurrent versions are so for more than a day")
+    rule = {"ID": "old", "Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
+    site.s3.put_bucket_lifecycle_configuration(Bucket=BUCKET, LifecycleConfiguration={"Rules": [rule]})
+    until(lambda: site.get("log", VersionId=older_log) == 404, "the rule has run", 30)
+
+
 def add_residents(site):
     for first in 0, 50:
         rows = pyarrow.table({"name": [f"person-{number:03}" for number in range(first, first + 50)]})
@@ -106,10 +117,7 @@ class TestReturn:
         part(pair)
         compact_both(hanoi)
         append_to_both(saigon, 2)
-        let_pass(3, "the deleted files are noncurrent for more than a day")
-        rule = {"ID": "old", "Status": "Enabled", "Filter": {}, "NoncurrentVersionExpiration": {"NoncurrentDays": 1}}
-        hanoi.s3.put_bucket_lifecycle_configuration(Bucket=BUCKET, LifecycleConfiguration={"Rules": [rule]})
-        until(lambda: hanoi.get("log", VersionId=expiring) == 404, "the rule has run", 30)
+        expire_by_rule(hanoi, expiring)
 
         pair.heal()
         hanoi.follow()
@@ -160,6 +168,94 @@ class TestReturn:
         assert_tables(saigon, [0, 1])
         assert (saigon.get("unsent"), hanoi.get("other")) == (b"unsent", b"other")
 
+    @pytest.mark.parametrize("change", ["commit", "other table", "none", "folder deleted"])
+    def test_the_catalog_and_a_table_in_a_reused_location_stay_or_lose_together(self, begin, change):
+        pair = begin()
+        hanoi, saigon = pair.sites
+
+        def create(number):
+            row = pyarrow.table({"number": [number]})
+            hanoi.catalog().pyiceberg().create_table(TABLE, row.schema, location=f"s3://{BUCKET}/fixed").append(row)
+
+        create(0)
+        part(pair)
+        hanoi.catalog().pyiceberg().drop_table(TABLE)
+        if change == "folder deleted":
+            for key in [key for key in hanoi.contents() if key.startswith("fixed/")]:
+                hanoi.delete(key)
+        create(100)
+        if change in ("commit", "other table"):
+            saigon.append_to_iceberg(1, "iceberg" if change == "commit" else "other")
+        reunite(pair)
+        wanted = {"commit": [0, 1], "none": [100]}.get(change, [0])
+        assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == wanted
+
+    def test_an_overwritten_file_loses_with_its_commits(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        hanoi.append_to_iceberg(0)
+        url = f"{iceberg(hanoi).location()}/data/day.parquet"
+
+        def load(*numbers):
+            file = io.BytesIO()
+            pyarrow.parquet.write_table(pyarrow.table({"number": list(numbers)}), file)
+            hanoi.put(hanoi.catalog().key_of(url), file.getvalue())
+            iceberg(hanoi).add_files([url])
+
+        load(1, 2)
+        part(pair)
+        iceberg(hanoi).delete()
+        load(100, 101, 102)
+        saigon.append_to_iceberg(3)
+        reunite(pair)
+        assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == [0, 1, 2, 3]
+
+    def test_a_commit_that_the_active_site_has_rolled_back_leaves_no_hole(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        hanoi.delta().write(0)
+        part(pair)
+        for number in 1, 2:
+            hanoi.delta().write(number)
+        saigon.delta().write(10)
+        saigon.delete(f"delta/_delta_log/{1:020}.json")
+        reunite(pair)
+        assert hanoi.delta().numbers() == saigon.delta().numbers() == [0]
+
+    def test_a_site_whose_snapshot_keeps_a_losing_commit_takes_no_writes(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        hanoi.delta().write(0)
+        part(pair)
+        saigon.delta().write(10)
+        for number in 1, 2:
+            hanoi.delta().write(number)
+        hanoi.command("bucket", "snapshot", "create", BUCKET, "nightly")
+        pair.heal()
+        hanoi.follow()
+        hanoi.gap("conflict")
+        for words in ["failover"], ["unpair", "saigon"]:
+            assert "snapshots" in hanoi.command("site", *words, wanted=6)["message"]
+        hanoi.command("bucket", "snapshot", "delete", "nightly")
+        hanoi.comes_to_list_no_loss()
+        hanoi.command("site", "unpair", "saigon")
+        assert hanoi.delta().numbers() == [0, 10]
+
+    def test_a_drop_between_two_pairs_loses_although_a_rule_has_run(self, begin):
+        pair = begin({"PLINTH__TEST__LIFECYCLE_DAY_SECONDS": "1"})
+        hanoi, saigon = pair.sites
+        hanoi.append_to_iceberg(0)
+        expiring = hanoi.put("log", b"older")
+        hanoi.put("log", b"newer")
+        unpair(pair)
+        saigon.catalog().pyiceberg().drop_table(TABLE)
+        hanoi.append_to_iceberg(1)
+        expire_by_rule(saigon, expiring)
+        pair.join()
+        saigon.catch_up()
+        saigon.comes_to_list_no_loss()
+        assert saigon.iceberg_numbers() == [0, 1]
+
     def test_pairing_again_brings_back_nothing_that_the_source_has_removed(self, new_pair):
         pair = new_pair()
         hanoi, saigon = pair.begin(dict.fromkeys(["expired", "deleted", "erased", "kept"], b"shared"))
@@ -182,7 +278,7 @@ class TestReturn:
         hanoi.comes_to_list_no_loss()
         hanoi.fail_back()
         assert_equal_once_caught_up(hanoi, saigon)
-        assert hanoi.contents() == {"kept": b"shared"}
+        assert hanoi.contents() == {"kept": b"shared", "probe": b"probe"}
 
 
 class TestErasures:
@@ -213,6 +309,21 @@ class TestErasures:
         saigon.command(*accept)
         last_erasure(saigon)
         assert len(residents(saigon)) == 99 and not holders(saigon.s3, BUCKET, PERSON)
+
+    def test_an_erasure_whose_commits_a_return_has_hidden_is_refused(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        add_residents(hanoi)
+        part(pair)
+        iceberg(saigon).append(pyarrow.table({"name": ["newcomer"]}))
+        remove_person(hanoi)
+        erase_unused(hanoi)
+        pair.heal()
+        hanoi.follow()
+        hanoi.command("site", "failback", "--leave-gaps", "--wait", "50s")
+        saigon.catch_up()
+        assert "it uses" in saigon.command("site", "accept", saigon.change("erasure")["id"], *REASON, wanted=6)["message"]
+        assert len(residents(saigon)) == 101
 
     def test_the_standbys_copy_is_confirmed_only_once_its_older_files_are_erased(self, begin):
         pair = begin()
@@ -266,6 +377,17 @@ class TestDrill:
         assert (code, report["broken_tables"], report["unchecked_tables"]) == (8, 1, 1), report
         assert report["broken_tables_in"] == [f"{BUCKET}: 1 table at the {site}" for site in ("active site", "standby")]
         assert report["unchecked_tables_in"] == [f"{BUCKET}: 1 table of Delta"]
+
+    def test_a_pointer_to_another_table_fails_it(self, begin):
+        hanoi, saigon = begin().sites
+        for name in "iceberg", "other":
+            hanoi.append_to_iceberg(0, name)
+        lake = hanoi.catalog().pyiceberg()
+        own, other = (hanoi.catalog().key_of(lake.load_table(name).metadata_location) for name in (TABLE, "sales.other"))
+        hanoi.put(own, hanoi.get(other))
+        saigon.catch_up()
+        code, report = hanoi.drill()
+        assert (code, report["broken_tables"]) == (8, 1), report
 
     def test_a_snapshot_is_listed_and_stops_neither_a_drill_nor_a_failback(self, new_pair):
         hanoi, saigon = new_pair().begin({"report": b"report"})

@@ -214,6 +214,7 @@ impl<V: View> Apply<'_, V> {
         if to.role.leads() {
             state.changes.retain(|change| change.what.is_order());
             state.own_gaps.clear();
+            state.last_inherited = None;
         } else {
             state.drill = state.drill.filter(|drill| drill.ended_ms.is_some());
         }
@@ -278,6 +279,9 @@ impl<V: View> Apply<'_, V> {
             SiteReport::Changes((stamp, changes)) => {
                 decided!(self.check_copy(&site, *stamp));
                 replace_changes(&mut state, changes, false);
+                if self.has_feature(Feature::Rewinds)? {
+                    state.last_inherited.get_or_insert(state.last_change);
+                }
             }
             SiteReport::Own(_) if site.position.role.leads() => {
                 return Ok(refuse(RefusalKind::StaleGeneration, "the site does not follow any more"));

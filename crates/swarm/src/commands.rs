@@ -95,6 +95,7 @@ commands! {
     "shred cancel" => CancelShred,
     "erasure start" => StartErasure,
     "erasure list" => ListErasures,
+    "erasure show" => ShowErasure,
     "erasure verify" => VerifyErasure,
     "erasure confirm" => ConfirmErasure,
     "site pair" => PairSite,

@@ -11,6 +11,7 @@ use crate::report::Report;
 use plinth_diagnostics::error::{Error, ErrorCode};
 use plinth_diagnostics::site::{SiteChange, SiteGap, describe};
 use plinth_local::quantities::time_text;
+use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::meta::IamCommand;
 use plinth_protocol::site::gaps::GapKind;
 use plinth_protocol::site::state::{Destruction, ORDERED_BY_PEER, WaitingChange};
@@ -62,6 +63,8 @@ fn erasure_of(change: &WaitingChange, request: &AcceptSiteChange) -> Option<Star
 /// order travels at once, and so can overtake the files and commits that have replaced the erased files.
 async fn why_tables_differ(operator: &Operator, change: &WaitingChange) -> Result<Option<String>, Error> {
     let end = Instant::now() + CATCH_UP_TIME_MAX;
+    let last_inherited = operator.client.site(false).await?.state.last_inherited;
+    let is_inherited = operator.client.map().has(Feature::Rewinds) && last_inherited.is_none_or(|id| change.id <= id);
     loop {
         let (site, pair) = paired(operator).await?;
         let kinds = [GapKind::Bucket, GapKind::Failed, GapKind::Abandoned, GapKind::Conflict].map(GapKind::name);
@@ -75,6 +78,7 @@ async fn why_tables_differ(operator: &Operator, change: &WaitingChange) -> Resul
             (Some(until_ms), _) if until_ms / 1000 < site.position.fence => {
                 "a failover since may have dropped them".into()
             }
+            _ if is_inherited => "a return or a new pairing since may have hidden them".into(),
             (_, Some(gap)) => format!("the gap {} may hold them back", gap.kind),
             _ if pair.complete_until.map(|time| time.0) >= until_ms.map(|ms| ms + 1) => return Ok(None),
             _ if Instant::now() >= end => "they have not all arrived yet: see plinth site status".into(),

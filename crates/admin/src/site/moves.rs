@@ -64,13 +64,10 @@ pub(super) fn still_judged(so_far: &str, bucket: &str) -> Error {
     ))
 }
 
-/// Refuses a failover after which tables would mix the commits of both sites.
-fn check_no_conflict(pair: &SitePair) -> Result<(), Error> {
+/// Refuses to take the writes while tables would mix the commits of both sites. `way_out` says how to do it all the same.
+pub(super) fn check_no_conflict(pair: &SitePair, way_out: &str) -> Result<(), Error> {
     let Some(gap) = pair.gaps.iter().find(|gap| gap.kind == GapKind::Conflict.name()) else { return Ok(()) };
-    Err(conflict(format!(
-        "tables in {} could break: {}. To take over all the same, add --incomplete",
-        gap.subject, gap.text
-    )))
+    Err(conflict(format!("tables in {} could break: {}. {way_out}", gap.subject, gap.text)))
 }
 
 /// Makes this site the one that takes writes, without asking the other.
@@ -86,7 +83,7 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
             ));
         }
         if !incomplete {
-            check_no_conflict(&before)?;
+            check_no_conflict(&before, "To take over all the same, add --incomplete")?;
         }
         lost = status::losses(&before) + &status::changes(&before);
         if !before.changes.is_empty() {

@@ -4,13 +4,15 @@
 //! name. So the active site's tables win:
 //!
 //! 1. Each table with unsent commits gets its `base`, once.
-//! 2. All unsent commits of a table whose base is void or has changed are hidden. They stay stored.
+//! 2. All unsent commits of a table whose base is void or has changed are hidden. So are the unsent versions that overwrite a
+//!    shared file in its folder. They all stay stored.
 //! 3. Unsent delete markers are removed, because a table of the active site may name what they hide.
 //!
 //! At a site whose time has been corrected, an unsent version of any key is also hidden if it covers one that the active site has
 //! written since. An outage before the correction makes the dates of such versions too late, by a time that nobody knows.
 
 mod base;
+mod catalog;
 mod changes;
 mod versions;
 
@@ -19,9 +21,9 @@ pub(super) use versions::Bucket;
 
 use changes::Loser;
 use futures_util::future::try_join_all;
-use plinth_protocol::replication::SOURCE_AHEAD_MS_MAX;
+use plinth_protocol::replication::{CATALOG_KEY, SOURCE_AHEAD_MS_MAX};
 use plinth_protocol::{Failure, HybridTime};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use versions::{Entries, Version, Whose, needless_markers, table_of};
 
 /// Keys whose versions are listed at a time.
@@ -57,6 +59,51 @@ fn covering(versions: &[Version]) -> Vec<Loser<'_>> {
     all
 }
 
+/// Returns the unsent versions of one key that stand in the place of an object of the active site.
+fn overwrites(versions: &[Version]) -> Vec<Loser<'_>> {
+    let mut all = losers(versions, HybridTime(0));
+    all.retain(|Loser { version, winner, .. }| winner.is_some_and(|it| !it.marker && it.modified < version.modified));
+    all
+}
+
+/// Hides the unsent commits of the tables that lose. Returns, for each table that has any, how many can't be moved.
+async fn hide_commits(
+    bucket: Bucket<'_>,
+    bases: &mut Bases,
+    tables: &BTreeSet<String>,
+) -> Result<BTreeMap<String, u64>, Failure> {
+    let earliest = bucket.row.created.before(SOURCE_AHEAD_MS_MAX);
+    let mut blocked = BTreeMap::new();
+    // The catalog comes first, because it can make tables lose.
+    let (catalog, folders): (Vec<&String>, Vec<&String>) = tables.iter().partition(|it| *it == CATALOG_KEY);
+    for table in [catalog, folders].concat() {
+        let commits = match table.as_str() {
+            CATALOG_KEY => catalog::versions_if_changed(bucket, bases, tables).await?,
+            folder => base::commits_if_changed(bucket, bases, folder).await?,
+        };
+        let count = changes::hide(bucket, &losers(&commits.unwrap_or_default(), earliest)).await?;
+        blocked.extend((count > 0).then(|| (table.clone(), count)));
+    }
+    Ok(blocked)
+}
+
+/// Hides the unsent versions that overwrite shared files of the tables that have lost. Returns how many it has hidden, and how
+/// many can't be moved.
+async fn hide_overwrites(bucket: Bucket<'_>, bases: &Bases) -> Result<(u64, u64), Failure> {
+    let mut found = 0;
+    let mut blocked = 0;
+    let mut entries = Entries::unsent(bucket);
+    while let Some(page) = entries.next().await? {
+        let keys = page.iter().map(|entry| entry.key.as_str());
+        let files = keys.filter(|key| table_of(key).is_none() && bases.has_void_above(key));
+        let listed = list_all(bucket, files.collect()).await?;
+        let losers = Vec::from_iter(listed.iter().flat_map(|versions| overwrites(versions)));
+        found += losers.len() as u64;
+        blocked += changes::hide(bucket, &losers).await?;
+    }
+    Ok((found - blocked, blocked))
+}
+
 /// Takes a bucket through the three steps. Returns how many of its unsent changes are in the way, and can't be moved.
 ///
 /// `memory` has the bases below feature level 22. `is_last` says that no further replica can arrive.
@@ -81,19 +128,20 @@ pub(super) async fn settle(bucket: Bucket<'_>, memory: &mut Bases, is_last: bool
 
     // The bases come first, because the delete markers tell whether a table was deleted here.
     base::load(bucket, memory).await?;
-    let mut kept_as_they_are = BTreeSet::new();
-    for table in tables {
-        let Some(commits) = base::commits_if_changed(bucket, memory, &table).await? else { continue };
-        let count = changes::hide(bucket, &losers(&commits, bucket.row.created.before(SOURCE_AHEAD_MS_MAX))).await?;
-        blocked += count;
-        // Without its delete markers, a table that can't be hidden would mix the commits of two.
-        kept_as_they_are.extend((count > 0).then_some(table));
-    }
+    // A hidden file may belong to a table in a deeper folder too, whose base then changes.
+    let blocked_tables = loop {
+        let blocked_tables = hide_commits(bucket, memory, &tables).await?;
+        if let (0, blocked_files) = hide_overwrites(bucket, memory).await? {
+            blocked += blocked_files + blocked_tables.values().sum::<u64>();
+            break blocked_tables;
+        }
+    };
     let mut entries = Entries::unsent(bucket);
     while let Some(page) = entries.next().await? {
         // Delete markers have no bytes.
         let keys = page.iter().filter(|entry| entry.size_bytes == 0).map(|entry| entry.key.as_str());
-        let keys = keys.filter(|key| table_of(key).is_none_or(|table| !kept_as_they_are.contains(table)));
+        // Without its delete markers, a table that can't be hidden would mix the commits of two.
+        let keys = keys.filter(|key| table_of(key).is_none_or(|table| !blocked_tables.contains_key(table)));
         let listed = list_all(bucket, keys.collect()).await?;
         blocked += changes::remove(bucket, &Vec::from_iter(listed.iter().flat_map(|it| needless_markers(it)))).await?;
     }
@@ -141,6 +189,15 @@ mod tests {
         assert_eq!(covers(&[("k", Unsent, 90, 90), ("k", Theirs, 50, 100)]), 1);
         assert_eq!(covers(&[("k", Theirs, 95, 100), ("k", Unsent, 90, 90)]), 0);
         assert_eq!(covers(&[("k", Unsent, 90, 90), ("k", Theirs, 50, 60)]), 0);
+    }
+
+    #[test]
+    fn a_file_of_a_losing_table_is_hidden_only_in_the_place_of_a_shared_one() {
+        let count = |all| overwrites(&versions(all)).len();
+        assert_eq!(count(&[("k", Unsent, 30, 30), ("k!", Unsent, 20, 20), ("k", Sent, 10, 10)]), 1);
+        assert_eq!(count(&[("k", Unsent, 30, 30), ("k!", Sent, 20, 20), ("k", Sent, 10, 10)]), 0);
+        assert_eq!(count(&[("k", Theirs, 40, 40), ("k", Unsent, 30, 30)]), 0);
+        assert_eq!(count(&[("k", Unsent, 30, 30)]), 0);
     }
 
     #[test]

@@ -223,6 +223,9 @@ record! {
         10 => peer_paired_s: Option<u64>,
         /// The gaps that a standby has found by itself. It knows them also while the other site is down.
         11 -> own_gaps: Vec<Gap>,
+        /// The last id among the changes of the first list since this site began to follow. The peer may have ordered those before
+        /// a return that has hidden its commits. From feature level 22 on.
+        12 -> last_inherited: Option<u64>,
     }
 }
 

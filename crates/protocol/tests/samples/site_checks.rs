@@ -216,5 +216,6 @@ pub fn add_rewinds(samples: &mut Samples) {
     let tables = DrillTables { checked: 3, broken: 1, unchecked: 2, broken_in: lines.clone(), unchecked_in: lines };
     let tables = Some(shown(samples, tables));
     samples.grown(WHEN, Drill { tables, ..Drill::default() });
+    samples.grown(WHEN, SiteState { last_inherited: Some(2), ..SiteState::default() });
     samples.grown("with warehouses", LifecycleCursor { warehouses: Some(vec!["b".into()]), ..Default::default() });
 }

@@ -126,6 +126,7 @@ fn state(samples: &mut Samples) {
         drill: Some(shown(samples, drill.clone())),
         peer_paired_s: Some(5),
         own_gaps: Vec::new(),
+        last_inherited: None,
     };
     let view = SiteView { site: Some(site()), state: shown(samples, state) };
     samples.record([view.clone()]);

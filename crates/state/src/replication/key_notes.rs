@@ -20,7 +20,7 @@ use plinth_protocol::meta::{Command, Outcome, RULES_REWRITES, RULES_SITE_CHECKS,
 use plinth_protocol::object::ObjectRow;
 use plinth_protocol::object::lock::{LegalHold, ObjectLock};
 use plinth_protocol::object::versions::Expiry;
-use plinth_protocol::replication::{CopyEntry, CopyQueue, CopyQueueName, Lane};
+use plinth_protocol::replication::{CATALOG_KEY, CopyEntry, CopyQueue, CopyQueueName, Lane};
 use plinth_protocol::{BucketId, HybridTime, VersionId};
 
 /// A bucket's queue for the other site.
@@ -58,21 +58,32 @@ impl<V: View> Apply<'_, V> {
         Ok(self.follows(RULES_SITE_CHECKS) && self.rules(bucket)?.is_site_standby())
     }
 
-    /// Returns whether the other site still serves a version, because it lacks the one that has replaced it here.
+    /// Returns whether the other site still serves a version, because it lacks the one that has replaced it here. Between two
+    /// pairs, that counts only for the catalog, whose shared version tells which tables this site has dropped.
     pub(crate) fn is_served_by_peer(
         &mut self,
         bucket: BucketId,
         expiry: &Expiry,
         row: &ObjectRow,
     ) -> Result<bool, StateError> {
-        let site = self.site_queue(bucket)?.filter(|_| self.follows(RULES_REWRITES));
-        let Some((site, time)) = site.map(|it| it.name.destination).zip(expiry.successor) else { return Ok(false) };
+        let Some(time) = expiry.successor.filter(|_| self.follows(RULES_REWRITES)) else { return Ok(false) };
+        let site = self.site_queue(bucket)?.map(|it| it.name.destination);
+        if site.is_none() && (expiry.key != CATALOG_KEY || self.rules(bucket)?.twin.is_none()) {
+            return Ok(false);
+        }
         let successor: Option<ObjectRow> =
             match self.read(Family::Versions, &row_keys::history(bucket, &expiry.key, time))? {
                 None => self.read(Family::Objects, &row_keys::object(bucket, &expiry.key))?,
                 noncurrent => noncurrent,
             };
-        Ok(!row.is_unsent(&site) && successor.is_some_and(|it| it.is_unsent(&site)))
+        let is_shared = |row: &ObjectRow| match &site {
+            Some(site) => !row.is_unsent(site),
+            None => {
+                let mut copies = row.replicated.iter().flat_map(|all| &all.copies);
+                row.is_replica() || copies.any(|copy| copy.destination.is_site() && copy.stored.is_some())
+            }
+        };
+        Ok(is_shared(row) && successor.is_some_and(|it| !is_shared(&it)))
     }
 
     /// Notes that the latest version of a key has changed, and that no queued version says so.

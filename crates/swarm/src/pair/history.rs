@@ -19,6 +19,11 @@ impl Listing {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the ids of all versions and delete markers.
+    pub(super) fn ids(&self) -> BTreeSet<String> {
+        self.0.values().flatten().map(|entry| entry.id.clone()).collect()
+    }
+
     /// Returns the keys with a prefix that have any version or delete marker.
     pub(super) fn keys(&self, prefix: &str) -> Vec<&str> {
         self.0.keys().map(String::as_str).filter(|key| key.starts_with(prefix)).collect()
@@ -52,8 +57,11 @@ pub(super) struct SiteHistory {
     pub(super) seen_ms: BTreeMap<String, u64>,
     /// For each key, the versions with which GETs were answered, each with the time from which that was known.
     answers: BTreeMap<String, Vec<(u64, Option<String>)>>,
-    /// The keys whose erasure its operator has ordered.
-    pub(super) erased: BTreeSet<String>,
+    /// The keys whose erasure its operator has ordered, each with the time of the last order.
+    pub(super) erased: BTreeMap<String, u64>,
+    /// The ids that it had when it last became a source, and that the other site has not been seen to have since. A pairing sends
+    /// them all, also those that the other site had once and has deleted.
+    pub(super) offered: BTreeSet<String>,
     /// Whether its copy has been complete since the sites were paired.
     pub(super) has_been_complete: bool,
 }
@@ -106,6 +114,8 @@ pub(super) struct History {
     pub(super) deleted_ids: BTreeSet<String>,
     /// The keys that were erased, or of which a version or a delete marker was deleted by its id.
     pub(super) changed_by_id: BTreeSet<String>,
+    /// The ids of the versions that have overwritten a table's file, and whose commit was acknowledged.
+    pub(super) reloaded: BTreeSet<String>,
     /// The missing files and misplaced commits that were reported or excused.
     pub(super) excused_files: BTreeSet<String>,
     /// By folder.
@@ -123,7 +133,7 @@ impl History {
     }
 
     pub(super) fn is_erased(&self, key: &str) -> bool {
-        self.sites.iter().any(|site| site.erased.contains(key))
+        self.sites.iter().any(|site| site.erased.contains_key(key))
     }
 
     /// Returns whether a key was written more than once, or deleted.

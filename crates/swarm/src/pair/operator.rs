@@ -170,6 +170,7 @@ impl Pair {
     pub(super) async fn unpair(&self, site: usize) -> Option<()> {
         self.status(site).await?;
         let takeover = self.prepare_takeover(site).await;
+        within(PATIENCE, async || self.status(site).await.is_none_or(|it| it.counted("conflict") == 0)).await;
         self.count_unsent(site).await;
         self.repeat(site, &format!("site unpair {}", NAMES[1 - site])).await.then_some(())?;
         self.judge_takeover(site, takeover.map(|(_, warning)| warning).unwrap_or_default()).await;
@@ -181,6 +182,9 @@ impl Pair {
         for site in 0..2 {
             (!self.sides[site].is_lost.get() && self.status(site).await.is_none()).then_some(())?;
         }
+        let offered = &self.list(source).await?.ids() - &self.list(1 - source).await.unwrap_or_default().ids();
+        self.history.borrow_mut().sites[source].offered = offered;
+        self.history.borrow_mut().sites[1 - source].offered.clear();
         let file = self.folder.path().join(format!("secret-{}", self.now_ms()));
         for (site, side) in [(1 - source, "standby"), (source, "source")] {
             let peer = NAMES[1 - site];

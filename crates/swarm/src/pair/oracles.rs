@@ -44,6 +44,16 @@ impl Pair {
                     let history = self.history.borrow();
                     let is_missing =
                         |file: &String| listing.served(file).is_none() && !history.excused_files.contains(file);
+                    // An overwrite that has reached the other site may have done so without its commit.
+                    let is_uncommitted = |id: &str| {
+                        history.reloaded.contains(id)
+                            && !history.sites[1 - site].seen_ms.contains_key(id)
+                            && !commit.reloaded.iter().any(|it| it == id)
+                    };
+                    for file in commit.files.iter().filter(|file| listing.served(file).is_some_and(is_uncommitted)) {
+                        let text = format!("{key} has the {file} of another commit");
+                        all.extend((!history.excused_files.contains(file)).then(|| Flaw { text, key: file.clone() }));
+                    }
                     let missing = commit.files.into_iter().filter(is_missing);
                     all.extend(missing.map(|file| Flaw { text: format!("{key} lacks {file}"), key: file }));
                 }
@@ -82,13 +92,13 @@ impl Pair {
         let history = self.history.borrow();
         let latest = listing.versions(key).first().map(|latest| latest.id.as_str());
         let is_unsent = latest.is_some_and(|id| {
-            history.written.get(id).is_some_and(|it| it.site == standby)
-                && !history.written.get(id).is_some_and(|it| it.is_arrival_recorded)
+            history.written.get(id).is_some_and(|it| it.site == standby && !it.is_arrival_recorded)
+                || history.sites[standby].offered.contains(id)
         });
         let could_concern = [
             is_unsent,
             self.may_have_vanished(key),
-            history.sites[standby].erased.contains(key),
+            history.sites[standby].erased.contains_key(key),
             !self.sides[standby].snapshots.borrow().is_empty(),
             true,
         ];
@@ -135,6 +145,10 @@ impl Pair {
     /// Notes what a status that is true tells of the versions and tables that both sites have.
     fn note_agreement(&self, status: &Status, since_ms: u64, [one, other]: [&Listing; 2]) {
         let history = &mut *self.history.borrow_mut();
+        let shared = &one.ids() & &other.ids();
+        for site in history.sites.iter_mut().filter(|_| status.counted("unsent") == 0) {
+            site.offered.retain(|id| !shared.contains(id));
+        }
         for (id, written) in &mut history.written {
             let has_arrived = history.sites.iter().all(|site| site.seen_ms.get(id).is_some_and(|ms| *ms < since_ms));
             written.is_arrival_recorded |= has_arrived && status.counted("unsent") == 0;
@@ -185,6 +199,7 @@ impl Pair {
             let answer = now.served(key);
             if answer == before.served(key)
                 || answer.is_some_and(|id| !history.sites[1 - site].seen_ms.contains_key(id))
+                || answer.is_some_and(|id| history.sites[site].offered.contains(id))
             {
                 continue;
             }
@@ -228,10 +243,22 @@ impl Pair {
     pub(super) async fn check_erased(&self, site: usize) -> Option<()> {
         let listing = self.list(site).await?;
         for key in listing.keys("").into_iter().filter(|key| self.history.borrow().is_erased(key)) {
-            if listing.versions(key).iter().any(|version| !version.is_marker) {
-                self.find(Oracle::Erasure, format!("{} still stores the erased {key}", NAMES[site]));
+            for version in listing.versions(key).iter().filter(|version| !version.is_marker) {
+                match self.seems_later_than_erasure(site, key, &version.id) {
+                    true => self.excuse(Exemption::DatedAfterErasure, key),
+                    false => self.find(Oracle::Erasure, format!("{} still stores the erased {key}", NAMES[site])),
+                }
             }
         }
         Some(())
+    }
+
+    /// Returns whether only the other site has erased a key, and a site's own version has a later time by its fast clocks.
+    fn seems_later_than_erasure(&self, site: usize, key: &str, id: &str) -> bool {
+        let history = self.history.borrow();
+        let [own, other] = [site, 1 - site].map(|it| &history.sites[it]);
+        let is_own = history.written.get(id).is_some_and(|it| it.site == site) && !own.erased.contains_key(key);
+        let dated_ms = own.seen_ms.get(id).map(|ms| ms + self.plan.skews_ms[site]);
+        is_own && dated_ms > other.erased.get(key).map(|ms| ms + self.plan.skews_ms[1 - site])
     }
 }

@@ -29,6 +29,10 @@ pub(super) enum TableWork {
     Recreate,
     /// Undeletes a file, and commits it again.
     Restore,
+    /// Commits, and deletes that commit again.
+    RollBack,
+    /// Overwrites a file that the table uses, and commits that.
+    Reload,
     /// Compacts the table, and erases the files that it does not use.
     Erase,
 }
@@ -121,7 +125,8 @@ impl PairPlan {
         skews_ms[dice.below(2) as usize] = dice.pick([0, 0, 2_000, 30_000, 200_000]);
         let has_rule = !dice.one_in(3);
         let mut table_work = vec![Append, Append, Append, Compact, Compact, Vacuum, Vacuum];
-        table_work.extend([Purge, TrimLog, Recreate, Restore, Erase, Erase].into_iter().filter(|_| dice.one_in(3)));
+        let rarer = [Purge, TrimLog, Recreate, Restore, Erase, Erase, Reload, RollBack];
+        table_work.extend(rarer.into_iter().filter(|_| dice.one_in(3)));
         let mut author = Author { dice, steps: Vec::new(), active: 0, table_work };
         for _ in 0..author.dice.within(1..4) {
             author.episode();

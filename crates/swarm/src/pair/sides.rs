@@ -197,11 +197,23 @@ impl Pair {
         let line = format!("erasure start {BUCKET}{named} --confirm {BUCKET} --reason drawn --allow-in-use");
         if self.sides[site].site.insist(&line).await.is_ok() {
             for key in keys {
-                self.history.borrow_mut().sites[site].erased.insert((*key).into());
+                self.history.borrow_mut().sites[site].erased.insert((*key).into(), self.now_ms());
                 self.history.borrow_mut().changed_by_id.insert((*key).into());
             }
             self.await_erasures(site).await;
         }
+    }
+
+    /// Erases again what a snapshot has kept from a site's erasures, as the manual says to do once the snapshot is deleted.
+    pub(super) async fn repeat_erasures(&self, site: usize) -> Option<()> {
+        let plinth = async |line: &str| self.sides[site].site.plinth(line).await.ok();
+        for erasure in plinth("erasure list").await?.list("items") {
+            let shown = plinth(&format!("erasure show {}", erasure["id"])).await?;
+            if shown.list("copies").iter().any(|copy| text(copy, "name").starts_with("version:")) {
+                self.erase(site, &Vec::from_iter(shown.list("keys").iter().filter_map(Value::as_str))).await;
+            }
+        }
+        Some(())
     }
 
     /// Waits until a site's erasures have deleted their versions.

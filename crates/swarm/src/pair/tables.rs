@@ -20,6 +20,8 @@ pub(super) struct Commit {
     /// The serial number of the commit before it.
     parent: Option<u64>,
     pub(super) files: Vec<String>,
+    /// The ids of the versions that it and its predecessors have put in the place of a file.
+    pub(super) reloaded: Vec<String>,
 }
 
 /// Why a reader can't use a table.
@@ -102,7 +104,8 @@ impl Table<'_> {
         pair.write(site, &file, content(dice)).await?;
         files.push(file);
         let number = parent.map_or(0, |parent| parent.number + 1);
-        let commit = Commit { serial, number, parent: parent.map(|parent| parent.serial), files };
+        let reloaded = parent.map(|parent| parent.reloaded.clone()).unwrap_or_default();
+        let commit = Commit { serial, number, parent: parent.map(|parent| parent.serial), files, reloaded };
         let key = match self.has_pointer() {
             true => format!("{}{number:05}-{serial}.metadata.json", self.log()),
             false => format!("{}{number:05}.json", self.log()),
@@ -129,7 +132,8 @@ impl Table<'_> {
         let mut history = self.pair.history.borrow_mut();
         let table = history.tables.entry(self.folder).or_default();
         table.writers.insert(self.site);
-        table.has_lost_commits |= matches!(work, TableWork::TrimLog | TableWork::Recreate | TableWork::Restore);
+        table.has_lost_commits |=
+            matches!(work, TableWork::TrimLog | TableWork::Recreate | TableWork::Restore | TableWork::RollBack);
         table.promised = table.promised.filter(|_| table.writers.len() == 1 && !table.has_lost_commits);
     }
 
@@ -139,7 +143,7 @@ impl Table<'_> {
         let listing = pair.list(site).await?;
         let head = self.head(&listing).await.ok()?;
         self.note_writer(work);
-        let Some((head_key, head)) = head else { return self.commit(dice, None, Vec::new()).await.map(drop) };
+        let Some((head_key, mut head)) = head else { return self.commit(dice, None, Vec::new()).await.map(drop) };
         let files = listing.keys(&self.data());
         let unused = Vec::from_iter(files.iter().copied().filter(|key| !head.files.iter().any(|it| it == key)));
         let log = listing.served_keys(&self.log());
@@ -169,8 +173,23 @@ impl Table<'_> {
                     |key: &&str| matches!(listing.versions(key), [top, below] if top.is_marker && !below.is_marker);
                 let key = dice.choose(&Vec::from_iter(unused.into_iter().filter(is_deleted)))?;
                 pair.delete_version(site, key, &listing.versions(key)[0].id).await?;
-                pair.list(site).await?.served(key)?;
+                head.reloaded.push(pair.list(site).await?.served(key)?.into());
                 self.commit(dice, Some(&head), [head.files.clone(), vec![key.into()]].concat()).await.map(drop)
+            }
+            TableWork::RollBack if self.has_pointer() => Some(()),
+            TableWork::RollBack => {
+                let commit = self.commit(dice, Some(&head), head.files.clone()).await?;
+                self.delete([format!("{}{:05}.json", self.log(), commit.number).as_str()]).await
+            }
+            TableWork::Reload => {
+                let files = head.files.iter().map(String::as_str).filter(|key| !pair.history.borrow().is_erased(key));
+                let key = dice.choose(&Vec::from_iter(files))?.to_owned();
+                pair.write(site, &key, content(dice)).await?;
+                let id = pair.list(site).await?.served(&key)?.to_owned();
+                head.reloaded.push(id.clone());
+                self.commit(dice, Some(&head), head.files.clone()).await?;
+                pair.history.borrow_mut().reloaded.insert(id);
+                Some(())
             }
             TableWork::Erase => {
                 self.commit(dice, Some(&head), Vec::new()).await?;

@@ -34,7 +34,7 @@ pub const EXEMPT_OPERATIONS: &[ExemptOperations] = &[
     exempt("gc", "ListCondemned", ONLY_SHOWS),
     exempt("jobs", "WatchJob", ONLY_SHOWS),
     exempt("repair", "ShowCensus", ONLY_SHOWS),
-    exempt("keys", "ShowKms ShowShred ShowErasure", ONLY_SHOWS),
+    exempt("keys", "ShowKms ShowShred", ONLY_SHOWS),
     exempt("keys", "CertifyShred CertifyErasure", "simulated nodes have no key to sign with"),
     exempt("keys", "ShredAccount", "a run has one account; the steps are those of a bucket's shred"),
     exempt(

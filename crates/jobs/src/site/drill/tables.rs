@@ -163,7 +163,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Checks a table until it is whole or dropped. Only files that are missing every time count.
+    /// Checks a table until it is whole, dropped or replaced. Only files that are missing every time count.
     async fn check_patiently(&self, entry: &Entry) -> Result<(), Flaw> {
         let mut outcome = self.check(entry).await;
         for _ in 1..ATTEMPTS_MAX {
@@ -171,7 +171,7 @@ impl Reader<'_> {
                 break;
             }
             tokio::time::sleep(ATTEMPT_PAUSE).await;
-            if !(Reader { is_standby: false, ..*self }).index().await?.has_location(&entry.location) {
+            if !(Reader { is_standby: false, ..*self }).index().await?.named().any(|(_, it)| it == entry) {
                 return Ok(());
             }
             outcome = match (outcome, self.check(entry).await) {
@@ -190,6 +190,10 @@ impl Reader<'_> {
             Pointer::parse(&self.read(&location.pointer_key(), POINTER_BYTES_MAX).await?).map_err(|_| UNREADABLE)?;
         let metadata = self.read(&location.file_key(&pointer), METADATA_BYTES_MAX).await?;
         let metadata = Metadata::parse(entry.kind, &metadata).map_err(|_| UNREADABLE)?;
+        // The catalog refuses to load such a table: its own metadata is missing.
+        if !metadata.uuid().eq_ignore_ascii_case(&entry.uuid) {
+            return Err(Flaw::Lacks([location.pointer_key()].into()));
+        }
         let mut references = References::of(&metadata, location, &pointer).map_err(|_| UNREADABLE)?;
         while let Some(wanted) = references.poll_read() {
             references.handle_file(&wanted, &self.read(&wanted.key, AVRO_BYTES_MAX).await?).map_err(|_| UNREADABLE)?;

@@ -2,7 +2,7 @@
 //!
 //! The base digests each key in the table's folder with its current id, as if unsent commits and delete markers did not exist.
 //! Files that arrive later are ignored, but commits are not. The catalog's base covers `~catalog`, and the pointers of the tables
-//! that its unsent versions drop: a commit writes only its table's pointer.
+//! that its unsent versions drop: a commit writes only its table's pointer (`catalog`).
 //!
 //! A base is void if the table's last shared commit lies under an unsent delete marker, as it does if the table was deleted here.
 //! It is also void if a replica has reached the folder since the first unsent commit, because the digest would include it.
@@ -12,9 +12,8 @@ use aws_lc_rs::digest;
 use plinth_protocol::cluster::map::Feature;
 use plinth_protocol::replication::{CATALOG_KEY, Lane};
 use plinth_protocol::site::keys::{KeyAction, KeyStep};
-use plinth_protocol::{Failure, FailureKind, HybridTime, VersionId};
-use plinth_tables::{INDEX_BYTES_MAX, Index};
-use std::collections::{BTreeMap, BTreeSet};
+use plinth_protocol::{Failure, HybridTime, VersionId};
+use std::collections::BTreeMap;
 
 /// The digest of a base that proves nothing.
 const VOID: VersionId = VersionId(1);
@@ -36,6 +35,16 @@ pub(in crate::site) struct Bases(BTreeMap<String, Base>);
 impl Bases {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns whether a table has lost, even if its commits are hidden already.
+    pub(super) fn is_void(&self, table: &str) -> bool {
+        self.0.get(table).is_some_and(|base| base.digest == VOID)
+    }
+
+    /// Returns whether a key lies in the folder of a table that has lost.
+    pub(super) fn has_void_above(&self, key: &str) -> bool {
+        self.is_void("") || key.match_indices('/').any(|(at, _)| self.is_void(&key[..=at]))
     }
 }
 
@@ -78,6 +87,10 @@ impl<'a> Survey<'a> {
                 self.sum.update(version.key.as_bytes());
                 self.sum.update(&version.id.0.to_be_bytes());
             }
+        }
+        // A commit that the active site has written and deleted again leaves a marker, which would cover one of this site's.
+        if is_own_commit && version.whose == Whose::Theirs && version.arrived > self.covers {
+            self.sum.update(&version.id.0.to_be_bytes());
         }
         self.commits.extend(is_own_commit.then_some(version));
     }
@@ -145,6 +158,14 @@ pub(in crate::site) async fn drop_bases(bucket: Bucket<'_>) -> Result<(), Failur
     Ok(())
 }
 
+/// Lets the table of a commit lose, whatever its digest says.
+pub(super) async fn make_void(bucket: Bucket<'_>, bases: &mut Bases, commit: &str) -> Result<(), Failure> {
+    let Some(table) = table_of(commit).filter(|table| !bases.is_void(table)) else { return Ok(()) };
+    let fresh = || Base { key: commit.into(), digest: VOID, covers: HybridTime(0) };
+    let base = bases.0.get(table).map_or_else(fresh, |stored| Base { digest: VOID, ..stored.clone() });
+    store(bucket, bases, table, base).await
+}
+
 /// Stores a table's base if it has none, and otherwise compares it. Returns all versions of the table's commits if its unsent ones
 /// must be hidden.
 pub(super) async fn commits_if_changed(
@@ -152,19 +173,28 @@ pub(super) async fn commits_if_changed(
     bases: &mut Bases,
     table: &str,
 ) -> Result<Option<Vec<Version>>, Failure> {
-    let stored = bases.0.get(table).cloned();
-    let mut survey = Survey::new(table, stored.as_ref());
-    if table == CATALOG_KEY {
-        bucket.versions_of(CATALOG_KEY).await?.into_iter().for_each(|version| survey.handle_version(version));
-        for key in dropped_pointers(bucket, &survey.commits).await? {
-            bucket.versions_of(&key).await?.into_iter().for_each(|version| survey.handle_version(version));
-        }
-    } else {
-        let mut pages = Pages::new(bucket, table);
-        while let Some(page) = pages.next().await? {
-            page.into_iter().for_each(|version| survey.handle_version(version));
-        }
+    let mut survey = Survey::new(table, bases.0.get(table));
+    let mut pages = Pages::new(bucket, table);
+    while let Some(page) = pages.next().await? {
+        page.into_iter().for_each(|version| survey.handle_version(version));
     }
+    judge(bucket, bases, survey).await
+}
+
+/// Does the same for the catalog, given its versions and those of the pointers that it drops.
+pub(super) async fn catalogs_if_changed(
+    bucket: Bucket<'_>,
+    bases: &mut Bases,
+    versions: Vec<Version>,
+) -> Result<Option<Vec<Version>>, Failure> {
+    let mut survey = Survey::new(CATALOG_KEY, bases.0.get(CATALOG_KEY));
+    versions.into_iter().for_each(|version| survey.handle_version(version));
+    judge(bucket, bases, survey).await
+}
+
+async fn judge(bucket: Bucket<'_>, bases: &mut Bases, survey: Survey<'_>) -> Result<Option<Vec<Version>>, Failure> {
+    let table = survey.table;
+    let stored = bases.0.get(table).cloned();
     let Some(fresh) = survey.base() else { return Ok(None) };
     let base = match stored {
         Some(stored) if stored.digest == survey.digest() => return Ok(None),
@@ -176,27 +206,6 @@ pub(super) async fn commits_if_changed(
     let is_void = base.digest == VOID;
     store(bucket, bases, table, base).await?;
     Ok(is_void.then_some(survey.commits))
-}
-
-/// Returns the pointers of the tables that the shared catalog has, and this site's newest one lacks.
-async fn dropped_pointers(bucket: Bucket<'_>, catalogs: &[Version]) -> Result<BTreeSet<String>, Failure> {
-    let own = catalogs.iter().find(|it| it.is_contender());
-    let Some((own, shared)) = own.zip(catalogs.iter().find(|it| it.is_shared())) else { return Ok(BTreeSet::new()) };
-    Ok(&pointers(bucket, shared).await? - &pointers(bucket, own).await?)
-}
-
-/// Returns the pointers of the tables in a version of the catalog. One that is gone or permanently unreadable has none.
-async fn pointers(bucket: Bucket<'_>, catalog: &Version) -> Result<BTreeSet<String>, Failure> {
-    let bytes = match bucket.client.version_bytes(bucket.row.bucket, CATALOG_KEY, catalog.id, INDEX_BYTES_MAX).await {
-        // The version's stripes are lost, or its encryption key belongs to a client or was shredded. A retry would never succeed,
-        // and would keep the bucket closed.
-        Err(failure) if matches!(failure.kind, FailureKind::Corrupt | FailureKind::Denied | FailureKind::Invalid) => {
-            None
-        }
-        read => read?,
-    };
-    let index = bytes.and_then(|bytes| Index::parse(&bucket.row.name, &bytes).ok()).unwrap_or_default();
-    Ok(index.named().map(|(_, entry)| entry.location.pointer_key()).collect())
 }
 
 #[cfg(test)]
@@ -228,6 +237,7 @@ mod tests {
         let holds = |more| survey(&[more], Some(&base)).digest() == base.digest;
         assert!(holds(("t/other", Theirs, 15, 30)), "the unsent marker is gone, and a file has arrived");
         assert!(!holds(("t/_delta_log/1.json", Theirs, 15, 30)));
+        assert!(!holds(("t/_delta_log/1.json!", Theirs, 25, 30)));
         assert!(!holds(("t/old!", Theirs, 15, 30)));
         assert!(!holds(("t/old", Theirs, 15, 30)));
     }
