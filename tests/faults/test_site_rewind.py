@@ -222,6 +222,24 @@ class TestReturn:
         reunite(pair)
         assert hanoi.delta().numbers() == saigon.delta().numbers() == [0]
 
+    def test_a_log_that_was_copied_over_a_table_is_not_mixed_with_its_checkpoint(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        table, rebuilt = hanoi.delta(), hanoi.delta("rebuilt")
+        for number in range(3):
+            table.write(number)
+            rebuilt.write(100 + number)
+            if number == 1:
+                table.open().create_checkpoint()
+        part(pair)
+        copies = {key.replace("rebuilt/", "delta/"): hanoi.get(key) for key in rebuilt.keys()}
+        for key, body in copies.items():
+            hanoi.put(key, body)
+        for key in table.keys() - copies.keys():
+            hanoi.delete(key)
+        reunite(pair)
+        assert table.numbers() == saigon.delta().numbers() == [0, 1, 2]
+
     def test_a_site_whose_snapshot_keeps_a_losing_commit_takes_no_writes(self, begin):
         pair = begin()
         hanoi, saigon = pair.sites

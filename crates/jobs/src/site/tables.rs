@@ -203,6 +203,7 @@ mod tests {
     #[test]
     fn a_metadata_file_with_a_random_name_is_never_hidden() {
         assert_eq!(hidden(&[("1-a.metadata.json", Unsent, 10, 10), ("1-b.metadata.json", Theirs, 20, 30)]), []);
+        assert_eq!(["docs/a.pdf.metadata.json", "t/metadata/v2.metadata.json"].map(table_of), [None, Some("t/")]);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! that its unsent versions drop: a commit writes only its table's pointer (`catalog`).
 //!
 //! A base is void if the table's last shared commit lies under an unsent delete marker, as it does if the table was deleted here.
+//! The same holds if numbered commits were overwritten and others deleted, as when another table was copied over it.
 //! It is also void if a replica has reached the folder since the first unsent commit, because the digest would include it.
 
 use super::versions::{Bucket, Entries, Pages, Version, Whose, table_of};
@@ -104,15 +105,27 @@ impl<'a> Survey<'a> {
         VersionId(u128::from_be_bytes(*sum.as_ref().first_chunk().expect("SHA-256 has 32 bytes")))
     }
 
+    /// Returns whether a version of a commit lies under an unsent delete marker, or else under an unsent object.
+    fn is_covered(&self, below: &Version, by_marker: bool) -> bool {
+        let first = self.commits.partition_point(|it| it.key < below.key);
+        let mut of_key = self.commits[first..].iter().take_while(|it| it.key == below.key);
+        of_key.any(|it| it.marker == by_marker && it.whose == Whose::Unsent && it.modified > below.modified)
+    }
+
+    /// Returns whether the removal of the unsent markers would bring commits of another log back. Writers overwrite only
+    /// pointers, whose names have no number.
+    fn is_copied_over(&self) -> bool {
+        let shared = || self.commits.iter().filter(|it| it.is_shared() && !it.marker);
+        let has_number = |it: &&Version| it.key.rsplit('/').next().is_some_and(|name| name.contains(char::is_numeric));
+        shared().any(|it| self.is_covered(it, true)) && shared().filter(has_number).any(|it| self.is_covered(it, false))
+    }
+
     /// Returns the base of the table as it is now, if it has unsent commits.
     fn base(&self) -> Option<Base> {
         let first = self.first_unsent()?;
         let last_shared = self.commits.iter().filter(|it| it.is_shared() && !it.marker).max_by_key(|it| it.arrived);
-        let is_deleted = last_shared.is_some_and(|last| {
-            let deletes = |it: &Version| it.marker && it.whose == Whose::Unsent && it.modified > last.modified;
-            self.commits.iter().any(|it| it.key == last.key && deletes(it))
-        });
-        let is_void = is_deleted || self.last_replica > Some(first.arrived);
+        let is_deleted = last_shared.is_some_and(|last| self.is_covered(last, true));
+        let is_void = is_deleted || self.is_copied_over() || self.last_replica > Some(first.arrived);
         Some(Base {
             key: first.key.clone(),
             digest: if is_void { VOID } else { self.digest() },
@@ -248,5 +261,13 @@ mod tests {
         assert!(is_void(("t/_delta_log/0.json!", Unsent, 19, 19)));
         assert!(is_void(("t/other", Theirs, 15, 30)));
         assert!(!is_void(("t/other", Theirs, 15, 16)));
+    }
+
+    #[test]
+    fn a_base_is_void_if_another_log_was_copied_over_the_table() {
+        let trimmed = [("t/_delta_log/0.checkpoint", Sent, 9, 9), ("t/_delta_log/0.checkpoint!", Unsent, 25, 25)];
+        let is_void = |more: &[Row]| survey(&[&trimmed, more].concat(), None).base().unwrap().digest == VOID;
+        assert!(is_void(&[("t/_delta_log/0.json", Unsent, 24, 24)]));
+        assert!(!is_void(&[("t/_delta_log/_last", Sent, 8, 8), ("t/_delta_log/_last", Unsent, 24, 24)]));
     }
 }

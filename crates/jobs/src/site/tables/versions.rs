@@ -64,7 +64,7 @@ impl Version {
     /// Returns whether the version is an unsent commit that could conflict with one of the active site. A metadata file
     /// with a random name can't, because it becomes a part of its table only when a catalog names it.
     pub fn is_contender(&self) -> bool {
-        self.whose == Whose::Unsent && !self.marker && !has_unique_name(&self.key)
+        self.whose == Whose::Unsent && !self.marker && can_collide(&self.key)
     }
 
     /// Returns whether both sites have it.
@@ -73,10 +73,17 @@ impl Version {
     }
 }
 
+/// Returns whether both sites could give a commit this key. Iceberg counts its metadata files only in a folder `metadata/`, and
+/// other programs use the same suffix for ordinary objects.
+fn can_collide(key: &str) -> bool {
+    let is_elsewhere = key.ends_with(".metadata.json") && key.rsplit('/').nth(1) != Some("metadata");
+    !has_unique_name(key) && !is_elsewhere
+}
+
 /// Returns the table of which a key is a commit that could conflict with one of the active site: the table's folder, or the key
 /// of the catalog.
 pub(super) fn table_of(key: &str) -> Option<&str> {
-    table_folder(key).filter(|_| !has_unique_name(key)).or((key == CATALOG_KEY).then_some(CATALOG_KEY))
+    table_folder(key).filter(|_| can_collide(key)).or((key == CATALOG_KEY).then_some(CATALOG_KEY))
 }
 
 /// Returns the unsent delete markers among one key's versions that must go. A marker stays only if it hides an object of this site
