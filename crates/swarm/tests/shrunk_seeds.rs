@@ -109,3 +109,13 @@ fn the_old_rows_of_a_shard_that_has_missed_a_split_hold_back_no_garbage_of_the_o
 fn an_erasure_claims_nothing_of_a_clone_that_was_deleted_before_it() {
     passes("34146");
 }
+
+#[test]
+fn a_shared_file_does_not_expire_before_a_new_pair_knows_that_it_was_sent() {
+    passes("2000000057");
+}
+
+#[test]
+fn a_version_that_an_accepted_erasure_has_deleted_is_not_received_again() {
+    passes("2000000070");
+}

@@ -20,10 +20,12 @@ use plinth_protocol::{BucketId, Failure, FailureKind, GroupId, VersionId};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// Returns whether an erasure that this site's own operators have ordered covers a version. Buckets are matched by name,
-/// because a bucket that was created again has another id. The version's time is that of the other site's clock, which may be ahead.
+/// Returns whether an erasure at this site covers a version. Buckets are matched by name, because a bucket that was created
+/// again has another id. The version's time is that of the other site's clock, which may be ahead.
 fn is_erased_by(erasure: &ErasureRow, bucket: &BucketRow, key: &str, version: LatestVersion) -> bool {
-    !erasure.ordered.reason.starts_with(ORDERED_BY_PEER)
+    // An accepted erasure spares what the other site has written since its order.
+    let is_spared = erasure.ordered.reason.starts_with(ORDERED_BY_PEER) && Some(version.time) > erasure.until;
+    !is_spared
         && erasure.account == bucket.owner
         && erasure.buckets.iter().any(|of| of.name == bucket.name)
         && erasure.selectors.iter().any(|selector| selector.selects(key))

@@ -71,6 +71,10 @@ impl<V: View> Apply<'_, V> {
         if site.is_none() && (expiry.key != CATALOG_KEY || self.rules(bucket)?.twin.is_none()) {
             return Ok(false);
         }
+        // Until its resync has ended, a new pair does not know which versions an earlier one has sent.
+        if site.is_some() && self.rules(bucket)?.resync.is_some() {
+            return Ok(true);
+        }
         let successor: Option<ObjectRow> =
             match self.read(Family::Versions, &row_keys::history(bucket, &expiry.key, time))? {
                 None => self.read(Family::Objects, &row_keys::object(bucket, &expiry.key))?,

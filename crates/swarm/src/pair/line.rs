@@ -1,4 +1,4 @@
-//! `Line`: the connections by which one site calls the other, and their troubles.
+//! `Line`: the connections by which one site calls the other, and their faults.
 
 use crate::s3::Door;
 use plinth_journal::sim::SeededRng;
@@ -16,8 +16,8 @@ const DELAY_MS_MAX: u64 = 3_000;
 
 /// How a line treats requests. Those for replicas are told from the pair's own calls by their paths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trouble {
-    None,
+pub(super) enum Condition {
+    Sound,
     /// Nothing passes.
     Cut,
     /// The calls pass, and no replica does.
@@ -32,20 +32,20 @@ pub(super) enum Trouble {
 #[derive(Clone)]
 pub(super) struct Line {
     door: Door,
-    state: Arc<Mutex<(Trouble, SeededRng)>>,
+    state: Arc<Mutex<(Condition, SeededRng)>>,
 }
 
 impl Line {
     /// Makes a sound line to a gateway.
     pub(super) fn to(door: Door, seed: u64) -> Line {
-        Line { door, state: Arc::new(Mutex::new((Trouble::None, SeededRng::new(seed)))) }
+        Line { door, state: Arc::new(Mutex::new((Condition::Sound, SeededRng::new(seed)))) }
     }
 
-    pub(super) fn set(&self, trouble: Trouble) {
-        self.state().0 = trouble;
+    pub(super) fn set(&self, condition: Condition) {
+        self.state().0 = condition;
     }
 
-    fn state(&self) -> MutexGuard<'_, (Trouble, SeededRng)> {
+    fn state(&self) -> MutexGuard<'_, (Condition, SeededRng)> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -55,7 +55,7 @@ impl Line {
         Arc::new(move || {
             let line = line.clone();
             Box::pin(async move {
-                let is_cut = line.state().0 == Trouble::Cut;
+                let is_cut = line.state().0 == Condition::Cut;
                 let far = line.door.connect().filter(|_| !is_cut).ok_or(io::ErrorKind::ConnectionRefused)?;
                 let (caller, near) = tokio::io::duplex(PIPE_BYTES);
                 tokio::spawn(line.relay(near, far));
@@ -64,7 +64,7 @@ impl Line {
         })
     }
 
-    /// Carries one connection's bytes until either end or a trouble closes it.
+    /// Carries one connection's bytes until either end or a fault closes it.
     async fn relay(self, mut near: DuplexStream, mut far: DuplexStream) -> io::Result<()> {
         let mut request = vec![0; PIPE_BYTES];
         let mut answer = vec![0; PIPE_BYTES];
@@ -78,12 +78,12 @@ impl Line {
                     if is_head {
                         is_replica = !bytes.starts_with(b"GET /") && !bytes.starts_with(b"PUT /_site");
                     }
-                    let trouble = self.state().0;
-                    match trouble {
+                    let condition = self.state().0;
+                    match condition {
                         _ if bytes.is_empty() => return Ok(()),
-                        Trouble::Cut => return Ok(()),
-                        Trouble::HoldsReplicas if is_replica => return Ok(()),
-                        Trouble::Slow if is_replica && is_head => {
+                        Condition::Cut => return Ok(()),
+                        Condition::HoldsReplicas if is_replica => return Ok(()),
+                        Condition::Slow if is_replica && is_head => {
                             let delay_ms = self.state().1.below(DELAY_MS_MAX);
                             tokio::time::sleep(Duration::from_millis(delay_ms)).await;
                         }
@@ -93,8 +93,8 @@ impl Line {
                 }
                 count = far.read(&mut answer) => {
                     let bytes = &answer[..count?];
-                    let trouble = self.state().0;
-                    if bytes.is_empty() || trouble == Trouble::Cut || trouble == Trouble::LosesAnswers && is_replica {
+                    let condition = self.state().0;
+                    if bytes.is_empty() || condition == Condition::Cut || condition == Condition::LosesAnswers && is_replica {
                         return Ok(());
                     }
                     near.write_all(bytes).await?;

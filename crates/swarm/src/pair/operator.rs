@@ -11,7 +11,7 @@ use plinth_sim::{CLIENT_NODE, World};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long a step waits for something that a trouble may prevent.
+/// How long a step waits for something that a fault may prevent.
 const PATIENCE: Duration = Duration::from_secs(25);
 /// How long a site may take to start, or to accept writes after it was told to.
 const START_TIME_MAX: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
-//! The plan of a run of two sites: some episodes, each with a trouble, a failover, work at both sites, a return and an ending.
+//! The plan of a run of two sites: some episodes, each with a fault, a failover, work at both sites, a return and an ending.
 
-use super::line::Trouble;
+use super::line::Condition;
 use crate::dice::Dice;
 use std::fmt;
 use std::ops::Range;
@@ -67,7 +67,7 @@ pub(super) enum Step {
     /// Sets the line by which a site calls the other.
     Line {
         from: usize,
-        trouble: Trouble,
+        condition: Condition,
     },
     /// Cuts the power of a whole site.
     Lose(usize),
@@ -190,17 +190,17 @@ impl Author {
         }
     }
 
-    fn lines(&mut self, from_active: Trouble, from_standby: Trouble) {
-        self.steps.push(Step::Line { from: self.active, trouble: from_active });
-        self.steps.push(Step::Line { from: 1 - self.active, trouble: from_standby });
+    fn lines(&mut self, from_active: Condition, from_standby: Condition) {
+        self.steps.push(Step::Line { from: self.active, condition: from_active });
+        self.steps.push(Step::Line { from: 1 - self.active, condition: from_standby });
     }
 
-    /// Adds a trouble, unsent work, a failover, and work at both sites.
+    /// Adds a fault, unsent work, a failover, and work at both sites.
     fn part(&mut self) {
-        use Trouble::*;
+        use Condition::*;
         let old = self.active;
-        let trouble = self.dice.pick([Cut, Cut, Cut, HoldsReplicas, HoldsReplicas, Slow, LosesAnswers, None]);
-        self.lines(trouble, self.dice.pick([Cut, None]));
+        let condition = self.dice.pick([Cut, Cut, Cut, HoldsReplicas, HoldsReplicas, Slow, LosesAnswers, Sound]);
+        self.lines(condition, self.dice.pick([Cut, Sound]));
         self.work(old, 1..7);
         self.pause();
         self.lines(Cut, Cut);
@@ -214,16 +214,16 @@ impl Author {
         self.pause();
     }
 
-    /// Lets the standby follow again, with a line that may still be in trouble.
+    /// Lets the standby follow again, with a line that may still be faulty.
     fn reunite(&mut self) {
-        use Trouble::*;
+        use Condition::*;
         let standby = 1 - self.active;
-        self.lines(self.dice.pick([None, None, None, Slow, HoldsReplicas, Cut]), None);
+        self.lines(self.dice.pick([Sound, Sound, Sound, Slow, HoldsReplicas, Cut]), Sound);
         self.steps.push(Step::AwaitFollowing(standby));
         if self.dice.one_in(2) {
             self.pause();
         }
-        self.maybe(3, Step::Line { from: standby, trouble: Cut });
+        self.maybe(3, Step::Line { from: standby, condition: Cut });
         self.work(self.active, 0..3);
         self.pause();
     }
@@ -234,7 +234,7 @@ impl Author {
         self.work(1 - self.active, 0..4);
         self.pause();
         self.active = if self.dice.one_in(4) { 1 - self.active } else { self.active };
-        self.lines(self.dice.pick([Trouble::None, Trouble::Slow]), Trouble::None);
+        self.lines(self.dice.pick([Condition::Sound, Condition::Slow]), Condition::Sound);
         self.steps.push(Step::Pair { source: self.active });
         self.work(self.active, 0..3);
         self.pause();
@@ -265,7 +265,7 @@ impl Author {
                 self.reunite();
             }
             2..5 => {
-                self.lines(Trouble::None, Trouble::None);
+                self.lines(Condition::Sound, Condition::Sound);
                 self.steps.push(Step::CatchUp);
                 self.maybe(2, Step::Accept(standby));
                 self.work(self.active, 0..3);
@@ -274,7 +274,7 @@ impl Author {
             }
             _ => {}
         }
-        self.lines(Trouble::None, Trouble::None);
+        self.lines(Condition::Sound, Condition::Sound);
     }
 }
 

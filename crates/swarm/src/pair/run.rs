@@ -1,6 +1,6 @@
 //! Runs the plan of two sites: the set-up, the steps, and an ending in which the operators make the sites equal.
 
-use super::line::{Line, Trouble};
+use super::line::{Condition, Line};
 use super::objects;
 use super::oracles::Warning;
 use super::plan::{NAMES, ObjectWork, PairPlan, Step, TABLES, TableWork};
@@ -166,7 +166,7 @@ impl Pair {
             }
             Step::Wait(time) => tokio::time::sleep(time).await,
             Step::CatchUp => _ = self.catch_up().await,
-            Step::Line { from, trouble } => self.sides[from].line.set(trouble),
+            Step::Line { from, condition } => self.sides[from].line.set(condition),
             Step::Lose(site) => self.lose(site).await,
             Step::Start(site) => self.start(site).await,
             Step::Crash { site, is_gateway } if is_up(site) => self.crash(site, is_gateway).await,
@@ -185,7 +185,7 @@ impl Pair {
     /// Heals everything, and makes sure that there is a pair. Returns its standby.
     async fn heal(&self) -> Result<usize, &'static str> {
         for site in 0..2 {
-            self.sides[site].line.set(Trouble::None);
+            self.sides[site].line.set(Condition::Sound);
             self.start(site).await;
             self.delete_snapshots(site).await;
         }

@@ -31,9 +31,10 @@ struct Base {
 
 /// The bases of a bucket's tables, by folder.
 #[derive(Default)]
-pub(in crate::site) struct Bases(BTreeMap<String, Base>);
+pub(crate) struct Bases(BTreeMap<String, Base>);
 
 impl Bases {
+    /// Returns whether no table has a base.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -160,7 +161,7 @@ async fn store(bucket: Bucket<'_>, bases: &mut Bases, table: &str, base: Base) -
 }
 
 /// Deletes the stored bases of a bucket.
-pub(in crate::site) async fn drop_bases(bucket: Bucket<'_>) -> Result<(), Failure> {
+pub(crate) async fn drop_bases(bucket: Bucket<'_>) -> Result<(), Failure> {
     let mut entries = Entries::new(bucket, &[Lane::Bases]);
     while let Some(page) = entries.next().await? {
         let forget = |it| KeyAction::Forget((Lane::Bases, it));

@@ -97,7 +97,7 @@ pub(super) fn needless_markers(versions: &[Version]) -> impl Iterator<Item = &Ve
 
 /// A returning bucket, with its queues for the other site.
 #[derive(Clone, Copy)]
-pub(in crate::site) struct Bucket<'a> {
+pub(crate) struct Bucket<'a> {
     pub client: &'a Client,
     pub row: &'a BucketRow,
     pub queues: &'a [(GroupId, CopyQueue)],
@@ -148,6 +148,7 @@ pub(super) struct Entries<'a> {
 }
 
 impl<'a> Entries<'a> {
+    /// Makes one through these lanes of every queue.
     pub fn new(bucket: Bucket<'a>, lanes: &[Lane]) -> Self {
         let lanes = bucket.queues().flat_map(|queue| lanes.iter().map(move |lane| (queue, *lane)));
         Entries { lanes: lanes.collect(), after: None }
