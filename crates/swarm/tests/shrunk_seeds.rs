@@ -119,3 +119,8 @@ fn a_shared_file_does_not_expire_before_a_new_pair_knows_that_it_was_sent() {
 fn a_version_that_an_accepted_erasure_has_deleted_is_not_received_again() {
     passes("2000000070");
 }
+
+#[test]
+fn the_delete_markers_of_a_new_pairs_resync_wait_for_its_commits() {
+    passes("2000001031");
+}

@@ -8,7 +8,7 @@
 //! | held lane | its entries | what they wait for, in every shard of the bucket |
 //! | --- | --- | --- |
 //! | `Commits` | commits of tables | earlier files, earlier notes, a running resync, and deferred or failed files of the same table |
-//! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones |
+//! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones, and the resync that has queued them |
 //!
 //! A *note* asks for a key to be compared with the standby site, for example after an undelete. These waits can't
 //! deadlock. Files wait for neither lane. A note may depend on a commit that waits for that very note, so
@@ -44,6 +44,13 @@ pub(super) type ShardQueue<'a> = (GroupId, Option<&'a CopyQueue>);
 pub(super) fn may_hold(queue: &CopyQueue, lane: Lane) -> bool {
     let has_stuck = queue.deferred().versions > 0 || queue.failed.versions > 0;
     has_stuck && (lane == Lane::Commits || queue.holds().has_commits)
+}
+
+/// Returns whether a held lane must wait for a running resync. Commits wait for the files that it has yet to queue, and the
+/// trailing entries that it has queued wait for such commits.
+fn awaits_resync(queue: &CopyQueue, lane: Lane) -> bool {
+    let holds = queue.holds();
+    holds.is_resyncing && (lane == Lane::Commits || holds.trailing.since <= holds.requeued)
 }
 
 /// Permission to send the entries up to `up_to`: everything that they depend on was sent, deferred or failed. The
@@ -114,8 +121,7 @@ impl Gate {
         self.polls += 1;
         self.latest = own.holds().latest;
         for (at, lane) in HELD_LANES.into_iter().enumerate() {
-            // An empty lane needs no barrier. Commits get none while a resync still has files to queue.
-            let needs_barrier = own.count(lane).versions > 0 && !(lane == Lane::Commits && own.holds().is_resyncing);
+            let needs_barrier = own.count(lane).versions > 0 && !awaits_resync(own, lane);
             let Some(up_to) = self.latest.filter(|_| needs_barrier) else {
                 self.barriers[at] = None;
                 self.clearances[at] = None;
@@ -370,6 +376,16 @@ mod tests {
         let own = queue(9, &[(Lane::Trailing, 9)]);
         assert_eq!(poll(&mut gate, &own, Some(&queue(70, &[(Lane::New, 1), (Lane::Failed, 2)]))), [None, Some(9)]);
         assert!(gate.clearances[1].as_ref().unwrap().stuck_in.is_empty(), "files cost a marker no further call");
+    }
+
+    #[test]
+    fn a_resync_holds_only_the_delete_markers_that_it_has_queued() {
+        for (requeued, cleared) in [(9, None), (8, Some(9))] {
+            let (mut gate, mut own) = (Gate::default(), queue(9, &[(Lane::Trailing, 9)]));
+            own.holds = Some(Holds { is_resyncing: true, requeued: Some(HybridTime(requeued)), ..own.holds() });
+            poll(&mut gate, &own, Some(&queue(70, &[])));
+            assert_eq!(poll(&mut gate, &own, Some(&queue(70, &[]))), [None, cleared]);
+        }
     }
 
     #[test]

@@ -60,8 +60,13 @@ pub(super) struct SiteHistory {
     /// The keys whose erasure its operator has ordered, each with the time of the last order.
     pub(super) erased: BTreeMap<String, u64>,
     /// The ids that it had when it last became a source, and that the other site has not been seen to have since. A pairing sends
-    /// them all, also those that the other site had once and has deleted.
+    /// them all, also those that the other site had once and has deleted. So does a failover with the versions whose deletion the
+    /// other site had not reported.
     pub(super) offered: BTreeSet<String>,
+    /// The ids that its clients have deleted since it took the writes, each with its time.
+    deletions: Vec<(String, u64)>,
+    /// Whether the other site has failed over since this one last took the writes.
+    is_superseded: bool,
     /// Whether its copy has been complete since the sites were paired.
     pub(super) has_been_complete: bool,
 }
@@ -130,6 +135,29 @@ impl History {
     pub(super) fn next_serial(&mut self) -> u64 {
         self.last_serial += 1;
         self.last_serial
+    }
+
+    /// Notes a deletion by id. If the other site has failed over already, that site sends the version again.
+    pub(super) fn note_deletion(&mut self, site: usize, id: &str, now_ms: u64) {
+        self.deleted_ids.insert(id.into());
+        match self.sites[site].is_superseded {
+            true => _ = self.sites[1 - site].offered.insert(id.into()),
+            false => self.sites[site].deletions.push((id.into(), now_ms)),
+        }
+    }
+
+    /// Notes that a site has taken the writes.
+    pub(super) fn note_takeover(&mut self, site: usize) {
+        self.sites[site].is_superseded = false;
+        self.sites[site].deletions.clear();
+    }
+
+    /// Notes the failover of a site that was complete up to a time. It sends again what the other site has deleted after that.
+    pub(super) fn note_failover(&mut self, site: usize, complete_ms: Option<u64>) {
+        let other = &mut self.sites[1 - site];
+        other.is_superseded = true;
+        let unreported = std::mem::take(&mut other.deletions).into_iter().filter(|(_, ms)| Some(*ms) > complete_ms);
+        self.sites[site].offered.extend(unreported.map(|(id, _)| id));
     }
 
     pub(super) fn is_erased(&self, key: &str) -> bool {

@@ -94,6 +94,7 @@ impl Pair {
 
     /// Demands that a site which has reported its takeover accepts writes, and judges its tables at once.
     async fn judge_takeover(&self, site: usize, warning: Warning) {
+        self.history.borrow_mut().note_takeover(site);
         if !within(START_TIME_MAX, async || self.accepts_writes(site).await).await {
             self.find(Oracle::WayOut, format!("{} has taken over, but accepts no writes", NAMES[site]));
         }
@@ -119,6 +120,8 @@ impl Pair {
             warning.has_gaps = true;
             self.repeat(site, "site failover --incomplete").await.then_some(())?;
         }
+        let complete_ms = self.complete_ms(site, &status);
+        self.history.borrow_mut().note_failover(site, complete_ms);
         self.count("failovers", 1);
         self.count("failovers with unsent versions", u64::from(status.counted("unsent") > 0));
         self.judge_takeover(site, warning).await;

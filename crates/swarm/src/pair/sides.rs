@@ -182,7 +182,7 @@ impl Pair {
         let answer = self.sides[site].site.s3(&Request::new("DELETE", format!("/{BUCKET}/{key}?versionId={id}"))).await;
         if !answer.is_refused() {
             let mut history = self.history.borrow_mut();
-            history.deleted_ids.insert(id.into());
+            history.note_deletion(site, id, self.now_ms());
             history.changed_by_id.insert(key.into());
         }
         answer.is_done().then_some(())
