@@ -37,6 +37,10 @@ impl Client {
     /// Returns the cluster's pair. Object keys are included only if `with_keys` is set, because not every role may see
     /// them.
     pub async fn site(&self, with_keys: bool) -> Result<SiteView, Failure> {
+        // Without a map, the client would take the cluster for one that can't have a pair.
+        if self.map().shards.is_empty() {
+            self.refresh_map().await?;
+        }
         if !self.has_feature(Feature::Sites) {
             return Ok(SiteView::default());
         }

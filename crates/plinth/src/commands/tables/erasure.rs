@@ -105,7 +105,7 @@ impl Run for AcceptInTables {
             return Run::run(asked, invocation);
         }
         invocation.on_cluster(async |session| {
-            // Without the map, the client would take the cluster for one that can't have a pair.
+            // The search for tables finds its shards by the client's map.
             session.operator.client.refresh_map().await?;
             let Some(erasure) = erasure_in_tables(&session.operator, asked).await? else {
                 return asked.run_untyped(&session.operator).await;
