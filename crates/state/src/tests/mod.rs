@@ -3,7 +3,6 @@
 mod archive;
 #[cfg(feature = "rocksdb")]
 mod audit;
-mod bench;
 mod buckets;
 mod census;
 mod condemned;
