@@ -3,6 +3,8 @@
 use crate::mutate;
 use crate::samples;
 use plinth_protocol::fuzz::{meta_message, storage_report, stripe_reference};
+use plinth_protocol::meta::Reply;
+use plinth_protocol::wire::{Wire, WireError};
 
 const BODIES: [fn(&[u8]); 3] = [stripe_reference, storage_report, meta_message];
 
@@ -26,6 +28,9 @@ fn changed_messages_never_panic() {
 #[test]
 fn a_million_nested_answers_are_refused() {
     // Outcome 9 of a reply (72) holds another outcome.
+    let nested = [&[72][..], &vec![9; 1 << 20]].concat();
+    assert_eq!(Reply::decode(&nested), Err(WireError::Malformed("values nested too deeply")));
+    // No other tag may overflow the stack either.
     for tag in 0..32u8 {
         meta_message(&[&[2, 72][..], &vec![tag; 1 << 20]].concat());
         meta_message(&[&[72][..], &vec![tag; 1 << 20]].concat());

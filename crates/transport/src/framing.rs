@@ -482,11 +482,6 @@ impl Decoder {
         prefix.frame(header, payload.freeze()).map(Some)
     }
 
-    /// Returns whether the input so far ended with a whole frame.
-    pub fn is_between_frames(&self) -> bool {
-        matches!(self.stage, Stage::Prefix { filled: 0, .. })
-    }
-
     /// Takes bytes from the front of `input` until a frame is whole or the input is used up.
     ///
     /// After an error the connection can only be closed: where the next frame begins is unknown.

@@ -29,8 +29,6 @@ pub const SEAL_BYTES: usize = 28;
 pub const TRAILER_BYTES: usize = 16;
 /// Bytes of payload in a full frame.
 pub const FRAME_PAYLOAD_BYTES: usize = FRAME_BYTES - SEAL_BYTES - TRAILER_BYTES;
-/// Bytes over which the erasure code runs in a full frame.
-pub const FRAME_CODED_BYTES: usize = FRAME_BYTES - TRAILER_BYTES;
 
 /// Checksum algorithm 1: CRC-32 (IEEE) of the `crc32fast` crate.
 pub const CHECKSUM_CRC32: u8 = 1;
