@@ -44,23 +44,12 @@ pub(crate) fn map() -> ClusterMap {
         cluster: ClusterId(7),
         epoch: Epoch(1),
         nodes: vec![voter],
-        disks: vec![],
-        pgs: vec![],
-        shards: vec![],
         code: Code::new(1, 0),
         fragment_bytes_max: 1 << 20,
         name: "fake".into(),
         voters: vec![VOTER],
         feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     }
 }
 

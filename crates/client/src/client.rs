@@ -25,9 +25,9 @@ use plinth_protocol::cluster::map::{ClusterMap, Feature};
 use plinth_protocol::iam::Actor;
 use plinth_protocol::meta::{Command, ObjectCommand};
 use plinth_protocol::storage::DeviceClass;
-use plinth_protocol::stripe::{Code, StripeRef};
+use plinth_protocol::stripe::StripeRef;
 use plinth_protocol::{
-    BucketId, ClusterId, Epoch, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId, VersionId,
+    BucketId, Failure, FailureKind, FragmentId, GROUP_SYSTEM, GroupId, HybridTime, NodeId, VersionId,
 };
 use plinth_transport::{BoxFuture, Link, Peer};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -306,7 +306,7 @@ impl Inner {
             rng: SharedRng::new(config.seed),
             uptime: Uptime::new(),
             counters: Counters::default(),
-            view: ShardedLock::new(Arc::new(ClusterView::new(empty_map(), None))),
+            view: ShardedLock::new(Arc::new(ClusterView::new(ClusterMap::empty(), None))),
             leaders: ShardedLock::default(),
             away: ShardedLock::default(),
             majority: Default::default(),
@@ -340,32 +340,6 @@ impl Inner {
             unreadable: Mutex::default(),
             config,
         }
-    }
-}
-
-/// The map before the first one is learned: nothing, under epoch 0.
-fn empty_map() -> ClusterMap {
-    ClusterMap {
-        cluster: ClusterId(0),
-        epoch: Epoch(0),
-        nodes: Vec::new(),
-        disks: Vec::new(),
-        pgs: Vec::new(),
-        shards: Vec::new(),
-        code: Code::new(1, 0),
-        fragment_bytes_max: 0,
-        name: String::new(),
-        voters: Vec::new(),
-        feature_level: 0,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
     }
 }
 

@@ -153,23 +153,12 @@ impl World {
             cluster: CLUSTER,
             epoch: Epoch(1),
             nodes: vec![node(VOTER, Role::Meta), node(GATEWAYS[0], Role::Gateway), node(GATEWAYS[1], Role::Gateway)],
-            disks: vec![],
-            pgs: vec![],
-            shards: vec![],
             code: Code::new(1, 0),
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
             voters: vec![VOTER],
             feature_level: FEATURE_LEVEL,
-            denied_nodes: vec![],
-            revoked_certificates: vec![],
-            next_pg: None,
-            guards_replicas: false,
-            security: None,
-            pools: None,
-            sets: Vec::new(),
-            removed_moves: None,
-            calendar: Default::default(),
+            ..ClusterMap::empty()
         };
         let machine = Machine::open(MemoryStore::new(), GROUP_SYSTEM).unwrap();
         let system = Arc::new(SystemGroup { machine: Mutex::new((machine, 0)), started: Instant::now() });

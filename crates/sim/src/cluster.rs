@@ -366,15 +366,7 @@ pub(crate) fn found(
         name: "sim".into(),
         voters: voters.clone(),
         feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     };
     let mut old = map.clone();
     old.disks.retain(|disk| Some(disk.node) != new);

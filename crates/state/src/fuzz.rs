@@ -179,8 +179,6 @@ fn founding() -> Founding {
         cluster: ClusterId(1),
         epoch: Epoch(1),
         nodes: vec![node(NodeId(1))],
-        disks: Vec::new(),
-        pgs: Vec::new(),
         shards: vec![ShardRecord {
             group: SHARD,
             start,
@@ -192,18 +190,9 @@ fn founding() -> Founding {
         }],
         code: Code::new(1, 0),
         fragment_bytes_max: 1 << 20,
-        name: String::new(),
         voters,
         feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     };
     Founding::new(map, Vec::new())
 }

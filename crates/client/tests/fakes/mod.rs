@@ -248,15 +248,7 @@ fn map_of(shape: &Shape) -> ClusterMap {
         name: "fake".into(),
         voters,
         feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     }
 }
 

@@ -168,8 +168,6 @@ impl Cluster {
             cluster: ClusterId(7),
             epoch: Epoch(1),
             nodes: voters.iter().copied().map(record).collect(),
-            disks: vec![],
-            pgs: vec![],
             shards: vec![ShardRecord {
                 group: SHARD,
                 start,
@@ -184,15 +182,7 @@ impl Cluster {
             name: "test".into(),
             voters,
             feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
-            denied_nodes: vec![],
-            revoked_certificates: vec![],
-            next_pg: None,
-            guards_replicas: false,
-            security: None,
-            pools: None,
-            sets: Vec::new(),
-            removed_moves: None,
-            calendar: Default::default(),
+            ..ClusterMap::empty()
         };
         Cluster {
             network: LocalNetwork::new(),

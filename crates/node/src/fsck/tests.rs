@@ -238,8 +238,6 @@ fn founding() -> Founding {
         cluster: CLUSTER,
         epoch: Epoch(1),
         nodes: vec![node],
-        disks: vec![],
-        pgs: vec![],
         shards: vec![ShardRecord {
             group: SHARD,
             start,
@@ -254,15 +252,7 @@ fn founding() -> Founding {
         name: "test".into(),
         voters: vec![NodeId(1)],
         feature_level: FEATURE_LEVEL,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     };
     Founding::new(map, vec![])
 }

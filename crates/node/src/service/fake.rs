@@ -61,22 +61,12 @@ pub fn map(disks: Vec<DiskRecord>) -> ClusterMap {
         epoch: Epoch(1),
         nodes: vec![voter],
         disks,
-        pgs: Vec::new(),
-        shards: Vec::new(),
         code: Code::new(1, 0),
         fragment_bytes_max: 1 << 20,
         name: "fake".into(),
         voters: vec![VOTER],
         feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     }
 }
 

@@ -327,6 +327,33 @@ record! {
 }
 
 impl ClusterMap {
+    /// Returns a map without nodes, disks or shards, under epoch 0. A client has it until it has learned a map, and other maps
+    /// are built from it with the syntax for struct updates.
+    pub fn empty() -> ClusterMap {
+        ClusterMap {
+            cluster: ClusterId(0),
+            epoch: Epoch(0),
+            nodes: Vec::new(),
+            disks: Vec::new(),
+            pgs: Vec::new(),
+            shards: Vec::new(),
+            code: Code::new(1, 0),
+            fragment_bytes_max: 0,
+            name: String::new(),
+            voters: Vec::new(),
+            feature_level: 0,
+            denied_nodes: Vec::new(),
+            revoked_certificates: Vec::new(),
+            next_pg: None,
+            guards_replicas: false,
+            security: None,
+            pools: None,
+            sets: Vec::new(),
+            removed_moves: None,
+            calendar: Default::default(),
+        }
+    }
+
     /// Returns the first gateway that is up.
     pub fn first_gateway(&self) -> Option<NodeId> {
         self.nodes.iter().find(|it| it.roles.contains(&Role::Gateway) && it.state == State::Up).map(|it| it.node)

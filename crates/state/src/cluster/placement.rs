@@ -388,22 +388,12 @@ mod tests {
             epoch: Epoch(1),
             nodes: vec![node],
             disks: (0..3).map(disk).collect(),
-            pgs: vec![],
-            shards: vec![],
             code: Code::new(1, 2),
             fragment_bytes_max: 1 << 20,
             name: "one".into(),
             voters: vec![NodeId(1)],
             feature_level: 1,
-            denied_nodes: vec![],
-            revoked_certificates: vec![],
-            next_pg: None,
-            guards_replicas: false,
-            security: None,
-            pools: None,
-            sets: Vec::new(),
-            removed_moves: None,
-            calendar: Default::default(),
+            ..ClusterMap::empty()
         };
         let plan = plan(&map, Code::new(1, 2)).unwrap();
         assert_eq!((plan.code, plan.add[0].code, plan.add[0].disks.len()), (None, Code::new(1, 2), 3));

@@ -240,24 +240,11 @@ mod tests {
         let mut map = ClusterMap {
             cluster: ClusterId(1),
             epoch: Epoch(1),
-            nodes: vec![],
-            disks: vec![],
-            pgs: vec![],
-            shards: vec![],
             code,
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
-            voters: vec![],
             feature_level: 3,
-            denied_nodes: vec![],
-            revoked_certificates: vec![],
-            next_pg: None,
-            guards_replicas: false,
-            security: None,
-            pools: None,
-            sets: Vec::new(),
-            removed_moves: None,
-            calendar: Default::default(),
+            ..ClusterMap::empty()
         };
         grow(&mut map, nodes);
         map

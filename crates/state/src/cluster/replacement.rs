@@ -297,22 +297,11 @@ mod tests {
             epoch: Epoch(1),
             nodes: (1..=nodes).map(node).collect(),
             disks: (1..=nodes).map(|id| disk(id, id)).collect(),
-            pgs: vec![],
-            shards: vec![],
             code,
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
-            voters: vec![],
             feature_level: 3,
-            denied_nodes: vec![],
-            revoked_certificates: vec![],
-            next_pg: None,
-            guards_replicas: false,
-            security: None,
-            pools: None,
-            sets: Vec::new(),
-            removed_moves: None,
-            calendar: Default::default(),
+            ..ClusterMap::empty()
         };
         map.pgs = placement::plan(&map, code).unwrap().add;
         map

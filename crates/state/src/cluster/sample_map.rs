@@ -44,22 +44,12 @@ pub fn founded(nodes: u64, disks: u64, code: Code) -> ClusterMap {
         epoch: Epoch(1),
         nodes: (1..=nodes).map(node).collect(),
         disks: (1..=nodes).flat_map(|id| (0..disks).map(move |number| disk(id, number))).collect(),
-        pgs: vec![],
-        shards: vec![],
         code,
         fragment_bytes_max: 1 << 20,
         name: "test".into(),
         voters: vec![NodeId(1)],
         feature_level: 1,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     };
     map.pgs = placement::plan(&map, code).expect("the test gives enough disks").add;
     map

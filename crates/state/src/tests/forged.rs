@@ -137,23 +137,10 @@ fn forged_registry_never_stops_the_system_group() {
         cluster: ClusterId(1),
         epoch: Epoch(u64::MAX),
         nodes: vec![node(1), node(u64::MAX)],
-        disks: vec![],
-        pgs: vec![],
-        shards: vec![],
         code: Code::new(1, 0),
         fragment_bytes_max: u32::MAX,
-        name: String::new(),
-        voters: vec![],
         feature_level: u32::MAX,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..plinth_protocol::cluster::map::ClusterMap::empty()
     };
     let found = system.mutation(Command::Cluster(ClusterCommand::Found(Box::new(Founding::new(map, vec![])))));
     assert_eq!(check(GROUP_SYSTEM, &found).unwrap_err().kind, FailureKind::Invalid);

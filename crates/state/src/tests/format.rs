@@ -443,13 +443,7 @@ fn full_founding() -> Founding {
         feature_level: 1,
         denied_nodes: vec![NodeId(2)],
         revoked_certificates: vec![6],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     };
     Founding::new(map, vec![full_access_key()])
 }

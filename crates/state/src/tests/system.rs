@@ -44,7 +44,6 @@ pub fn founding() -> Founding {
         epoch: Epoch(1),
         nodes: vec![node(1, "a"), node(2, "b"), node(3, "c")],
         disks: vec![disk(1, 1), disk(2, 2), disk(3, 3)],
-        pgs: vec![],
         shards: vec![ShardRecord {
             group: GroupId(1),
             start: ShardStart { bucket: BucketId(0), key: "".into() },
@@ -59,15 +58,7 @@ pub fn founding() -> Founding {
         name: "test".into(),
         voters: vec![NodeId(1)],
         feature_level: plinth_protocol::cluster::map::FEATURE_LEVEL,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     };
     Founding::new(map, vec![access_key("first")])
 }

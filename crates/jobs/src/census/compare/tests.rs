@@ -56,24 +56,12 @@ fn map() -> ClusterMap {
     ClusterMap {
         cluster: ClusterId(1),
         epoch: Epoch(1),
-        nodes: vec![],
         disks: (0..DISKS).map(record).collect(),
         pgs: vec![group(0, [0, 1, 2, 3, 4]), group(1, [5, 4, 3, 2, 1]), group(2, [2, 3, 4, 5, DECLARED_LOST])],
-        shards: vec![],
         code: CODE,
         fragment_bytes_max: 1 << 20,
-        name: String::new(),
-        voters: vec![],
         feature_level: 3,
-        denied_nodes: vec![],
-        revoked_certificates: vec![],
-        next_pg: None,
-        guards_replicas: false,
-        security: None,
-        pools: None,
-        sets: Vec::new(),
-        removed_moves: None,
-        calendar: Default::default(),
+        ..ClusterMap::empty()
     }
 }
 

@@ -197,21 +197,11 @@ mod tests {
             nodes: (1..=3).map(node).collect(),
             disks: (1..=3).map(disk).collect(),
             pgs: (0..3).map(pg).collect(),
-            shards: vec![],
             code: Code::new(1, 1),
             fragment_bytes_max: 1 << 20,
             name: "test".into(),
-            voters: vec![],
             feature_level: Feature::SlotMoves.level(),
-            denied_nodes: vec![],
-            revoked_certificates: vec![],
-            next_pg: None,
-            guards_replicas: false,
-            security: None,
-            pools: None,
-            sets: Vec::new(),
-            removed_moves: None,
-            calendar: Default::default(),
+            ..ClusterMap::empty()
         }
     }
 

@@ -99,24 +99,11 @@ mod tests {
         ClusterMap {
             cluster: ClusterId(7),
             epoch: Epoch(1),
-            nodes: vec![],
-            disks: vec![],
-            pgs: vec![],
             shards: vec![shard(1, 0), shard(2, 100)],
             code: Code::new(1, 0),
             fragment_bytes_max: 1 << 20,
-            name: String::new(),
-            voters: vec![],
             feature_level: 3,
-            denied_nodes: vec![],
-            revoked_certificates: vec![],
-            next_pg: None,
-            guards_replicas: false,
-            security: None,
-            pools: None,
-            sets: Vec::new(),
-            removed_moves: None,
-            calendar: Default::default(),
+            ..ClusterMap::empty()
         }
     }
 
