@@ -112,6 +112,9 @@ const TURNS: [&[Row]; 11] = [
     ],
 ];
 
+/// The rows whose figures stand in PEERS.md. The bench prints them, and leaves them out of its page.
+const IN_PEERS: [&str; 7] = ["PUT 4 KiB", "GET 4 KiB", "HEAD", "PUT 1 MiB", "GET 1 MiB", "PUT 64 MiB", "GET 64 MiB"];
+
 const FEW: &str = "bench-few";
 const MANY: &str = "bench-many";
 
@@ -187,6 +190,11 @@ pub async fn table(mut options: TableOptions) -> Result<(), String> {
         for (row, report) in rows.iter().zip(in_turn(&clusters, &options, rows).await?) {
             eprint!("{}: {report}", row.name);
             measured.push((row, report));
+        }
+    }
+    for (row, report) in &measured {
+        if let (target, Some(ratio)) = compare(row, report, &measured) {
+            eprintln!("{}: {ratio:.2} times its target, {target}", row.name);
         }
     }
     let memory = memory_rows(&clusters.small, &options, demo_bytes).await?;
@@ -302,7 +310,7 @@ fn page_part(
         writeln!(text, "Command: `make bench ARGS='{arguments}'`; each row is the median of {} runs.\n", options.runs);
     text += "| row | clients | operations/s | MiB/s or keys/s | p50 ms | p99 ms | server CPU | target | ratio |\n";
     text += "| --- | --: | --: | --: | --: | --: | --: | --: | --: |\n";
-    for (row, report) in measured {
+    for (row, report) in measured.iter().filter(|(row, _)| !IN_PEERS.contains(&row.name)) {
         let cost = cost_text(report);
         let (target, ratio) = compare(row, report, measured);
         let ratio = ratio.map_or("–".to_owned(), |ratio| format!("{ratio:.2}"));

@@ -17,11 +17,11 @@ from answers import told
 from catalogs import Catalog
 from cluster import Cluster
 from consoles import PASSWORD, SMALL, disk_state, done, s3_of
+from manual import DOCS, topic
 from polling import until
 from proxies import certificates
 
 DESCRIPTION = pathlib.Path(__file__).parents[2] / "docs/admin-api.json"
-PAGE = DESCRIPTION.with_name("operations") / "console.md"
 
 
 def references(value):
@@ -106,7 +106,8 @@ class TestApi:
         assert served == json.loads(DESCRIPTION.read_text()), "plinth console openapi >docs/admin-api.json"
 
     def test_the_documented_settings_are_valid(self, console):
-        samples = re.findall("```toml\n(.*?)```", PAGE.read_text(), re.DOTALL)
+        text = topic("console.md") + "".join((DOCS / "reference" / page).read_text() for page in ("console-sign-in.md", "admin-api.md"))
+        samples = re.findall("```toml\n(.*?)```", text, re.DOTALL)
         directories = [sample for sample in samples if sample.startswith("[ldap]")]
         assert (len(samples), len(directories)) == (6, 2)
         # Keys of no section must come first.

@@ -17,11 +17,12 @@ import yaml
 
 import links
 from machines import DRIVE_BYTES, Machine, debian_root, network, run, wait
+from manual import topic
 from polling import let_pass
 from traffic import Access, load, proxy
 
 PROJECT = pathlib.Path(__file__).parents[2]
-PAGE = (PROJECT / "docs/operations/installing.md").read_text()
+PAGE = topic("installing.md")
 PACKAGING = pathlib.Path(os.environ.get("PLINTH_PACKAGING", ""))
 OPERATOR = "plinth --profile /etc/plinth/admin/profile.toml"
 HEALTH = {"g": 9002, "m": 9012, "s": 9022}

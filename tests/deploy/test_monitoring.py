@@ -3,6 +3,7 @@
 import base64
 import functools
 import hashlib
+import itertools
 import json
 import os
 import re
@@ -24,7 +25,7 @@ ALERTS = (
 )
 # The machine may be busy with other tests. Alertmanager forgets an alert after 300 s.
 until = functools.partial(polling.until, seconds=280)
-PAGE = ROOT / "docs" / "operations" / "monitoring.md"
+PAGE = ROOT / "docs" / "reference" / "monitoring.md"
 
 
 def metrics_of_the_source():
@@ -51,11 +52,10 @@ class TestFiles(monitoring.WithPrograms):
     def test_each_code_that_the_health_check_leaves_out_has_a_rule(self):
         rules = monitoring.rules()
         others = " ".join(f"{rule['expr']} {rule['labels']}" for name, rule in rules.items() if not name.startswith("HealthCheck"))
-        rows = re.findall(r"(?m)^\| ([A-Z]\d{3}.*?) \| ([a-z, ]+) \|", PAGE.read_text())
-        assert len(rows) > 40
-        for codes, severities in rows:
-            pairs = zip(codes.split(", "), severities.split(", "), strict=True) if "," in codes else None
-            for code, severity in pairs or [(codes, one) for one in severities.split(", ")]:
+        rows = re.findall(r"(?m)^\| (warning|critical|warning or critical) \| (.*) \|$", PAGE.read_text())
+        assert len(rows) == 3 and sum(len(codes.split(", ")) for _, codes in rows) > 40
+        for severities, codes in rows:
+            for code, severity in itertools.product(codes.split(", "), severities.split(" or ")):
                 lines = [re.findall(r'code(!~|=~|!=)"(.*?)"', line) for line in rules[f"HealthCheck {severity}"]["expr"].splitlines()]
                 taken = any(all(bool(re.fullmatch(text, code)) == (sign == "=~") for sign, text in line) for line in lines)
                 assert taken or code in others, f"nothing alerts on {code}"
@@ -74,7 +74,7 @@ class TestFiles(monitoring.WithPrograms):
         for rule in rules:
             alert, labels = rule["alert"], rule["labels"]
             assert rule["annotations"]["runbook_url"] == f"{monitoring.RUNBOOKS.relative_to(ROOT)}#{alert.lower()}"
-            assert f"(runbooks.md#{alert.lower()})" in PAGE.read_text()
+            assert f"(../operations/runbooks.md#{alert.lower()})" in PAGE.read_text()
             assert labels["severity"] in ("warning", "critical")
             assert labels.get("cause") in (None, labels["severity"]) or f"`{labels['cause']}`" in runbooks[alert]
 

@@ -6,13 +6,15 @@ import re
 import shlex
 import subprocess
 
+from manual import topic
+
 PAGES = pathlib.Path(__file__).parents[2] / "docs/operations"
 # Where the text of `plinth size` has each column.
 COLUMNS = {
     "code": r"code (\S+),", "usable": r"usable (.+?) of", "nines": r"(\S+) nines", "objects": r"OBJECTS +(\d+)",
     "a full disk is rebuilt": r"a full disk, .+?, (in .+?) at", "a full node is rebuilt": r"a full node (.+)",
     "rows on each metadata node": r"with (.+?) of rows", "memory of a storage node": r"storage node (.+?),",
-    "agents": r"BACKUP +(\d+)", "packs": r"packs of (.+?);", "first backup": r"first backup (in .+?),",
+    "agents": r"BACKUP +(\d+)", "volumes": r"volumes of (.+?);", "first backup": r"first backup (in .+?),",
     "restore": r"everything (in .+?)\.",
 }
 
@@ -32,7 +34,7 @@ class TestPages:
     client = "pages"
 
     def test_sizing_has_the_figures_of_plinth_size(self, plinth):
-        page = (PAGES / "sizing.md").read_text()
+        page = topic("sizing.md")
         line, printed = re.search(r"(?s)\$ plinth (.*?)\n(.*?)```", page).groups()
         assert attempt(plinth, line).stdout == printed
         tables = re.findall(r"With `(.*)`:\n\n(.*)\n.*\n((?:\|.*\n)+)", page)

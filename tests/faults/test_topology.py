@@ -12,6 +12,7 @@ import loopback
 import wire
 from cluster import SEGMENT_MIB, Cluster, Node, answer_of
 from daemons import needs_address
+from manual import topic
 from polling import let_pass, until
 from ports import free_ports
 
@@ -230,7 +231,7 @@ class TestPlanning:
         assert (facts["warning"], facts["domain_warnings"]) == (None, [])
 
     def test_the_manual_has_the_figures_of_plinth_size(self, plinth):
-        examples = re.findall(r"(?s)\$ plinth (size .*?)\n(.*?)```", (PAGES / "sizing.md").read_text())
+        examples = re.findall(r"(?s)\$ plinth (size .*?)\n(.*?)```", topic("sizing.md"))
         (plain, printed_whole), (with_racks, printed_short) = examples
         assert run(plinth, *plain.split()).stdout == printed_whole
         # The page shows the table of budgets only once.
@@ -247,6 +248,6 @@ class TestPlanning:
             assert abs(int(percent) - 100 * data / (data + parity)) <= 0.5
 
     def test_the_manuals_file_with_racks_makes_a_cluster_without_warnings(self, plinth, tmp_path):
-        (tmp_path / "cluster.toml").write_text((PAGES / "first-cluster.md").read_text().split("```toml\n")[2].split("```")[0])
+        (tmp_path / "cluster.toml").write_text(topic("first-cluster.md").split("```toml\n")[2].split("```")[0])
         done = run(plinth, "init", "--file", tmp_path / "cluster.toml")
         assert "rack3" in done.stdout and "WARNING" not in done.stdout, done

@@ -15,6 +15,7 @@ import loopback
 from backups import Domain
 from cluster import Cluster
 from locations import BUCKET, ERRORS, Location
+from manual import topic
 from polling import until
 from ports import free_port
 from replicated_tables import SLOW_LINK, Table, append_overwrite_and_vacuum, options_of
@@ -25,7 +26,7 @@ SECRET = "only-for-this-test"
 
 
 def policy_of(page):
-    return json.loads(re.search(r"```json\n(.*?)```", (MANUAL / page).read_text(), re.S)[1])
+    return json.loads(re.search(r"```json\n(.*?)```", topic(page), re.S)[1])
 
 
 class Minio:

@@ -2,7 +2,6 @@
 
 import json
 import os
-import pathlib
 import re
 import shlex
 import subprocess
@@ -15,10 +14,10 @@ from botocore.exceptions import ClientError
 
 from cluster import Cluster
 from issuers import Realms
+from manual import topic
 from polling import until
 from skips import OTHER_SERVER
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs" / "operations" / "accounts.md"
 LAKE, LANDING, DENIED = "sales-lake", "sales-landing", "AccessDenied"
 
 
@@ -97,7 +96,7 @@ class TestAccounts:
             pytest.skip(OTHER_SERVER)
         cls.cluster = cluster = Cluster(request.getfixturevalue("plinth"), single=True)
         with Realms(cluster.folder) as cls.realms:
-            page = PAGE.read_text().replace("id.example.com", cls.realms.url.removeprefix("https://") + "/staff")
+            page = topic("accounts.md").replace("id.example.com", cls.realms.url.removeprefix("https://") + "/staff")
             page = page.replace("issuer-ca.crt", str(cls.realms.certificate)).replace("http://127.0.0.1:9000", cluster.endpoint)
             with open(cluster.nodes[0].config, "a") as config:
                 config.write(re.search(r"```toml(.*?)```", page, re.S)[1])

@@ -1,4 +1,4 @@
-"""Clusters whose keys are in a real Vault, set up as docs/operations/kms.md says. `make vault` puts the program into the PATH."""
+"""Clusters whose keys are in a real Vault, set up as docs/reference/kms.md says. `make vault` puts the program into the PATH."""
 
 import pathlib
 import signal
@@ -11,7 +11,7 @@ from polling import until
 from ports import free_ports
 from test_kms import OutageTest, assert_keys_do_not_open, assert_keys_open, assert_reads, configured, fill, small_cluster
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs/operations/kms.md"
+PAGE = pathlib.Path(__file__).parents[2] / "docs/reference/kms.md"
 POLICY, SINK = (block.split("```")[0] for block in PAGE.read_text().split("```hcl")[1:])
 
 

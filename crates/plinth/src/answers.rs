@@ -503,9 +503,9 @@ pub struct SizedBackup {
     pub first_backup_seconds: u64,
     /// The time of an incremental backup without any changes.
     pub incremental_seconds: u64,
-    /// The packs in one agent's repository.
+    /// The volumes in one agent's repository.
     pub packs: u64,
-    /// The requests that one agent sends a day for all packs together: to list them, and under object lock to renew their locks.
+    /// The requests that one agent sends a day for all volumes together: to list them, and under object lock to renew their locks.
     pub daily_listing_requests: u64,
     pub daily_lock_requests: u64,
     /// The time in which all agents together restore the cluster.

@@ -83,7 +83,7 @@ enum BackupCommand {
     },
     /// Reads every byte that backups need, and recomputes their Merkle roots. Exit 8: a file is refused, and named.
     ///
-    /// Damaged packs are put in quarantine: later backups and copies store their blobs again.
+    /// Damaged volumes are put in quarantine: later backups and copies store their blobs again.
     ///
     /// Example: plinth backup verify --repository vault
     Verify(inspection::VerifyArgs),

@@ -74,10 +74,10 @@ impl Limit {
         match self {
             Limit::Packs(_) => {
                 "Free space with plinth backup prune. If the backups that you keep need it all, move to a repository with larger \
-                 packs (plinth explain E2068), or divide the shards among more agents"
+                 volumes (plinth explain E2068), or divide the shards among more agents"
             }
             Limit::ManifestBytes(_) => {
-                "A manifest grows with the objects, the packs and the changes of one backup, so pruning does not help. If a \
+                "A manifest grows with the objects, the volumes and the changes of one backup, so pruning does not help. If a \
                  full backup (plinth backup create --full) is not much smaller, divide the shards among more agents"
             }
             Limit::ListBytes(_) => "Keep fewer backups: plinth backup prune",
@@ -92,7 +92,7 @@ impl Limit {
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Limit::Packs(max) => write!(f, "it has reached its limit of {max} packs")?,
+            Limit::Packs(max) => write!(f, "it has reached its limit of {max} volumes")?,
             Limit::ManifestBytes(max) => write!(f, "the manifest of this backup would have more than {max} bytes")?,
             Limit::ListBytes(max) => write!(f, "its list of backups has reached the limit of {max} bytes")?,
             Limit::Space => write!(f, "its file system has no space left for backups")?,
@@ -152,7 +152,7 @@ impl Fullness {
     pub fn warning(&self) -> Option<String> {
         let (limit, percent) = self.nearest();
         let used = match limit {
-            Limit::Packs(max) => format!("it has {} of at most {max} packs", self.packs),
+            Limit::Packs(max) => format!("it has {} of at most {max} volumes", self.packs),
             Limit::ManifestBytes(max) => {
                 format!("its newest manifest has {} of at most {max} bytes", self.manifest_bytes)
             }

@@ -322,7 +322,7 @@ impl Agent {
             100.. => format!("the repository of backup agent {name} is full, and refuses further backups"),
             percent => format!("the repository of backup agent {name} has reached {percent} % of a limit"),
         };
-        let next = format!("on {name}: prune, use larger packs, or add an agent; see plinth explain B809");
+        let next = format!("on {name}: prune, use larger volumes, or add an agent; see plinth explain B809");
         Some(("B809", text, next))
     }
 }

@@ -14,7 +14,7 @@ pub enum SecurityProfile {
     /// Nothing is demanded.
     #[default]
     None,
-    /// Level 3: a real KMS, nothing written in clear, no clear swap.
+    /// Level 3: a real KMS, nothing written in plaintext, no unencrypted swap.
     VnL3,
     /// Level 4: so far the same.
     VnL4,

@@ -259,7 +259,7 @@ pub struct BackupPrune {
     pub dry_run: bool,
     pub items: Vec<PrunedBackup>,
     pub repacked_packs: usize,
-    /// After a purge, the packs that may still have data of dropped backups. Null without a purge.
+    /// After a purge, the volumes that may still have data of dropped backups. Null without a purge.
     pub unpurged_packs: Option<usize>,
     /// After a purge, the remaining files of KEK versions that no kept backup needs. Null without a purge.
     pub unpurged_keys: Option<usize>,

@@ -54,7 +54,7 @@ pub struct InitArgs {
     /// Nobody can delete a backup for this many days. The bucket must have object lock.
     #[arg(long, requires = "url", value_name = "DAYS", value_parser = Unit::Days.within::<u32>(0..=u32::MAX.into()))]
     lock_days: Option<u32>,
-    /// The size of new packs, from 1MiB to 256MiB [default: 16MiB]. A repository holds 4 million packs.
+    /// The size of new volumes, from 1MiB to 256MiB [default: 16MiB]. A repository holds 4 million volumes.
     #[arg(long, value_name = "SIZE", value_parser = super::settings::pack_bytes)]
     pack_bytes: Option<usize>,
     /// What the repository is stored on [default: disk for a folder, s3 for a bucket].

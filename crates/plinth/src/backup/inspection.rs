@@ -75,7 +75,7 @@ pub(super) async fn list(agent: &Agent) -> Result<Report, Error> {
     }
     if !state.quarantined.is_empty() {
         text.push_str(&format!(
-            "\nDamaged packs in quarantine: {}. See plinth backup verify.\n",
+            "\nDamaged volumes in quarantine: {}. See plinth backup verify.\n",
             state.quarantined.len()
         ));
     }
@@ -111,7 +111,7 @@ pub(super) async fn show(agent: &Agent, id: Option<BackupId>) -> Result<Report, 
         ("after", parent.clone().unwrap_or_else(|| "-".into())),
         ("restores", format!("{} to {}", time_text(summary.earliest.millis()), time_text(summary.latest.millis()))),
         ("shards", contents.span().to_string()),
-        ("size", format!("{} in {} blobs and {} packs", bytes_text(summary.bytes), summary.blobs, manifest.packs())),
+        ("size", format!("{} in {} blobs and {} volumes", bytes_text(summary.bytes), summary.blobs, manifest.packs())),
         ("keys", format!("{} KEK versions, {forgotten} of them forgotten", contents.keks.len())),
         ("lacks", format!("{} stripes that the cluster could not read", contents.unreadable.len())),
         ("locked", summary.lock_ms.map_or("no".into(), |until_ms| format!("until {}", time_text(until_ms)))),
@@ -149,7 +149,7 @@ pub(super) async fn verify(
         return Ok(verdict(
             &verified,
             "signatures",
-            "Only links and manifests were checked; packs need the backup key.",
+            "Only links and manifests were checked; volumes need the backup key.",
         )
         .untyped());
     }
@@ -181,8 +181,8 @@ pub(super) async fn verify_all(
             opened.stripes,
             opened.unopened
         ),
-        Ok(packs) => format!("Packs in quarantine: {packs}. {remedy}"),
-        Err(error) => format!("The damaged packs are not in quarantine, so later backups may use them: {error}"),
+        Ok(packs) => format!("Volumes in quarantine: {packs}. {remedy}"),
+        Err(error) => format!("The damaged volumes are not in quarantine, so later backups may use them: {error}"),
     };
     if let Err(error) = recorded {
         end += &format!("\nWARNING: the repository has not recorded which backups are damaged: {error}");

@@ -42,7 +42,7 @@ pub struct PruneArgs {
     /// Keeps the data that a running or interrupted backup has written within this time.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "7d")]
     keep_unfinished: Duration,
-    /// Leaves no data and no KEK version that only dropped or unfinished backups have, as after an erasure, or exits with 9. Otherwise a pack stays
+    /// Leaves no data and no KEK version that only dropped or unfinished backups have, as after an erasure, or exits with 9. Otherwise a volume stays
     /// while half of it is in use. A backup that is running meanwhile must be repeated.
     #[arg(long, conflicts_with = "keep_unfinished")]
     purge: bool,

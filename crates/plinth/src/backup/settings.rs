@@ -95,7 +95,7 @@ pub struct RepositorySection {
     /// For how many days object lock protects each backup. The bucket must have object lock.
     #[serde(default, deserialize_with = "plinth_local::quantities::days")]
     pub lock_days: Option<u32>,
-    /// The size of new packs, from 1MiB to 256MiB, instead of 16MiB. Larger packs let it hold more, and need more memory.
+    /// The size of new volumes, from 1MiB to 256MiB, instead of 16MiB. Larger volumes let it hold more, and need more memory.
     #[serde(default, deserialize_with = "plinth_local::quantities::bytes")]
     pub pack_bytes: Option<usize>,
     /// Its folder.

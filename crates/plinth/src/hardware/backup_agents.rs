@@ -113,11 +113,11 @@ pub(super) fn text(backup: &SizedBackup) -> String {
     let incremental = span_text(backup.incremental_seconds);
     let restore = span_text(backup.restore_seconds);
     let mut text = format!(
-        "BACKUP      {agents} when full, with packs of {packs}; the first backup in {first}, later ones in {incremental} plus their changes\n\
+        "BACKUP      {agents} when full, with volumes of {packs}; the first backup in {first}, later ones in {incremental} plus their changes\n\
          RESTORE     everything in {restore}. Both assume equal ranges of shards, and {rate}/s for each agent\n"
     );
     text += &format!(
-        "REPOSITORY  {} packs for each agent. Beside the backups, they cost about {} listing requests a day, and under object lock {} more\n",
+        "REPOSITORY  {} volumes for each agent. Beside the backups, they cost about {} listing requests a day, and under object lock {} more\n",
         backup.packs, backup.daily_listing_requests, backup.daily_lock_requests
     );
     if backup.agents > backup.agents_max {

@@ -3,6 +3,8 @@
 //! A cluster is at the level that its map names. An operator raises the level once every node knows the next one. Until
 //! then no node sends a message that an older node could not read, or would apply differently. Level 1 is version 0.1.0
 //! of November 2026 (02a86df). All levels stay in the table, because old clusters must open.
+//!
+//! The manual's table of levels is generated from the comments that begin with "Brings" (`tests/tooling/test_manual.py`).
 
 /// The highest feature level that this version supports.
 pub const FEATURE_LEVEL: u32 = 22;
@@ -27,11 +29,13 @@ macro_rules! features {
 }
 
 features! {
+    // Brings buckets, objects, multipart uploads.
     1 => {
         /// All that the first release has.
         Base,
     }
     // Since bc286d7.
+    // Brings the renewal and revocation of certificates, nodes that change their address.
     2 => {
         /// Numbered changes of buckets.
         NumberedBucketChanges,
@@ -49,6 +53,7 @@ features! {
         WriteStop,
     }
     // Since 0d47c52.
+    // Brings jobs, the census, declaring disks lost, draining.
     3 => {
         /// Slots of placement groups move to other disks: from lost or leaving disks, and to rebalance.
         SlotMoves,
@@ -64,6 +69,7 @@ features! {
         SurvivorRecovery,
     }
     // Since 7590b5a.
+    // Brings layout plans, repair by storage nodes, holds for slow reads.
     4 => {
         /// Storage nodes repair under repair tokens.
         RepairTokens,
@@ -93,6 +99,7 @@ features! {
         OrphanLimit,
     }
     // Since 0425011.
+    // Brings users, roles, policies, ACLs, quotas.
     5 => {
         /// The IAM directory, and ACLs of objects.
         Iam,
@@ -102,6 +109,7 @@ features! {
         UpgradeByVoters,
     }
     // Since cea1ced.
+    // Brings versions, tags, all configurations of buckets.
     6 => {
         /// Versions of objects; with them came object lock, tags, appends, transactions and configurations of buckets.
         Versions,
@@ -111,11 +119,13 @@ features! {
         DailyJobs,
     }
     // Since ccd0506.
+    // Brings encryption.
     7 => {
         /// Envelopes, KEKs with their leases, rotation and destruction, and compression.
         Encryption,
     }
     // Since 824b60b.
+    // Brings backups, replication, snapshots.
     8 => {
         /// The archive for backups, and restored versions.
         Backups,
@@ -125,11 +135,13 @@ features! {
         Snapshots,
     }
     // Since 61702a0.
+    // Brings cordons and denials with `--for`.
     9 => {
         /// Cordons and denials that end by themselves.
         TimedRestrictions,
     }
     // Since 8861f64b.
+    // Brings `upgrade start`, traces.
     10 => {
         /// Upgrades as jobs: nodes report their programs and levels, and restart on request.
         ManagedUpgrades,
@@ -138,7 +150,7 @@ features! {
         /// Nodes report the facts about their machines.
         MachineFacts,
     }
-    // Since this version.
+    // Brings records of damage, failing disks, named senders of replicas.
     11 => {
         /// Records of damaged fragments, and marks of damaged disks.
         DamageRecords,
@@ -151,26 +163,31 @@ features! {
         /// A change of a bucket's configuration names the revision that it replaces.
         BucketRevisions,
     }
+    // Brings the audit trail, operators' roles, four eyes, the enforced profile.
     12 => {
         /// The audit trail.
         Audit,
         /// Operators with roles, four eyes, and a profile that the cluster enforces.
         Operators,
     }
+    // Brings pools, storage classes, transitions.
     13 => {
         /// Classes of devices, pools, storage classes and transitions.
         Pools,
     }
+    // Brings the index of stripes, jobs that several gateways share.
     14 => {
         /// Each shard's index of stripes by placement group.
         StripeIndex,
         /// Jobs in parts, which several gateways work on.
         JobParts,
     }
+    // Brings shards that split.
     15 => {
         /// Shards know their ranges, and split.
         Splits,
     }
+    // Brings sets of metadata nodes.
     16 => {
         /// Further sets of metadata nodes, and moves of shards between sets.
         Sets,
@@ -179,6 +196,7 @@ features! {
         /// Parts of a lifecycle job that begin and end inside a bucket.
         RangeParts,
     }
+    // Brings repacks and inventories that several gateways share.
     17 => {
         /// Parts of a repack, each for a range of shards.
         RepackParts,
@@ -187,6 +205,7 @@ features! {
         /// Steps of a trim whose length the shard's leader chooses.
         ShortTrims,
     }
+    // Brings labels, shares, open data, usage, erasures.
     18 => {
         /// Labels of buckets, shares, and open data.
         Sharing,
@@ -195,6 +214,9 @@ features! {
         /// Erasures of object keys.
         Erasures,
     }
+    // Brings restores that preserve erasures and vetoes, alarms for the audit trail, more checksums and storage
+    // classes, changing an object's metadata without rewriting its data, consistent tables in replicas, standby sites,
+    // the Iceberg catalog.
     19 => {
         /// Shards follow [`RULES_SPLIT_SAFE`](crate::meta::RULES_SPLIT_SAFE).
         SplitSafeRules,
@@ -232,6 +254,9 @@ features! {
         /// A pair of sites, of which one follows the other's accounts.
         Sites,
     }
+    // Brings standby sites that compare their object keys, site drills that read object data, consistent Hudi, Paimon
+    // and Lance tables in replicas, uploads with SSE-KMS and SSE-C without an MD5, writes while a rack is down,
+    // changes of racks, several backup agents, a census that gateways share.
     20 => {
         /// Shards follow [`RULES_SITE_CHECKS`](crate::meta::RULES_SITE_CHECKS). The sites of a pair compare their keys, claims
         /// have deadlines, and a standby adopts the buckets of an earlier pair.
@@ -256,10 +281,13 @@ features! {
         /// part would get a different ETag.
         EtagsWithoutMd5,
     }
+    // Brings packs of small objects.
     21 => {
         /// Packs of small objects.
         Packs,
     }
+    // Brings checked recoveries, corrections of the time, urgent jobs, the routine of backup agents, restores that
+    // spare newer changes, an identity for automation, the rewind of a site that returns.
     22 => {
         /// A recovery from one voter skips generations of placement groups, and revisions of buckets' rules. With several sets,
         /// no split takes a shard's id until it is confirmed.
