@@ -253,6 +253,19 @@ impl Pair {
         Some(())
     }
 
+    /// Erases the keys that the active site still serves because its fast clocks have dated them after the standby's erasure. The
+    /// gap `erased` asks for that.
+    pub(super) async fn erase_spared(&self, active: usize) -> Option<()> {
+        let listing = self.list(active).await?;
+        let is_spared =
+            |key: &&str| listing.served(key).is_some_and(|id| self.seems_later_than_erasure(active, key, id));
+        let erased = listing.keys("").into_iter().filter(|key| self.history.borrow().is_erased(key));
+        let spared = Vec::from_iter(erased.filter(is_spared));
+        spared.iter().for_each(|key| self.excuse(Exemption::DatedAfterErasure, key));
+        self.erase(active, &spared).await;
+        Some(())
+    }
+
     /// Returns whether only the other site has erased a key, and a site's own version has a later time by its fast clocks.
     fn seems_later_than_erasure(&self, site: usize, key: &str, id: &str) -> bool {
         let history = self.history.borrow();

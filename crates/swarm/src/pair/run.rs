@@ -225,6 +225,7 @@ impl Pair {
         for site in 0..2 {
             self.repeat_erasures(site).await;
         }
+        self.erase_spared(1 - standby).await;
         let has_no_gap = async || {
             self.accept(standby, true).await;
             self.status(standby).await.is_some_and(|it| it.list("gaps").is_empty() && it.list("changes").is_empty())
