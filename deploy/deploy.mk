@@ -46,6 +46,11 @@ packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH
 	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_{packaging,pages,role_scripts}.py \
 		tests/deploy/test_installing.py$(if $(PLINTH_FULL), tests/deploy/test_playbooks_with_roles.py,::TestPackage)
 
+container: $(UNDER_TEST) packaging-tools ## As root: build the container image with podman, and run the self-test in it
+	@tests/debian-packages debootstrap podman buildah crun
+	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
+	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_container.py
+
 luks: $(UNDER_TEST) ## As root: an encrypted drive in an emulated machine, over a reboot
 	@tests/debian-packages debootstrap e2fsprogs qemu-system-x86 swtpm
 	tests/luks/run $(or $(PROGRAM),$(TESTED)) $(CARGO_TARGET_DIR)/luks

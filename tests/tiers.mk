@@ -32,7 +32,7 @@ test-ci: quick-packages ## As root: what CI runs after `make test`, with which i
 	@$(call stages,$(CI_STAGES))
 
 test-full: quick-packages ## As root, with micromamba: every test at full volume, about 110 minutes (STAGES='unit sim' for some stages)
-	@$(call stages,--keep-going $(STAGES:%=--only %) $(USER_STAGES) $(SYSTEM_STAGES) warehouse=10 luks=10 commands=0.5)
+	@$(call stages,--keep-going $(STAGES:%=--only %) $(USER_STAGES) $(SYSTEM_STAGES) warehouse=10 container=3 luks=10 commands=0.5)
 
 test-system: quick-packages ## The stages of `make test-full` that need root or micromamba: chaos, browser, brokers, MinIO, Vault, packaging
 	@$(call stages,$(SYSTEM_STAGES))

@@ -1,4 +1,5 @@
 # A trial cluster of seven nodes with S3 at https://127.0.0.1:9000. Linted, never run in containers. It needs the image of Containerfile.
+#   ./seccomp-profile DEFAULT_PROFILE >seccomp.json
 #   docker compose up --detach
 #   docker compose logs init      # the access key, drawn at the first start
 #   docker compose cp g1:/var/lib/plinth/trial/admin/s3-ca.crt . && export AWS_CA_BUNDLE=$PWD/s3-ca.crt
@@ -12,8 +13,8 @@ x-node: &node
   working_dir: /var/lib/plinth
   read_only: true
   cap_drop: [ALL]
-  # The default filters of Docker and Podman forbid io_uring.
-  security_opt: ["seccomp=unconfined", "no-new-privileges:true"]
+  # The default filters of Docker and Podman forbid io_uring, so this one adds its three system calls.
+  security_opt: ["seccomp=seccomp.json", "no-new-privileges:true"]
   stop_grace_period: 3m
 
 x-beside-g1: &beside-g1

@@ -88,7 +88,7 @@ class TestContainers:
 
     def test_hadolint_finds_nothing(self, tmp_path):
         file = pathlib.Path(shutil.copy(DEPLOY / "container/Containerfile", tmp_path))
-        check(file, [LINTERS / "hadolint", file], "debian:12-slim", "debian:latest")
+        check(file, [LINTERS / "hadolint", file], "FROM $BASE\n", "FROM debian:latest\n")
 
     def test_the_compose_file_is_valid(self, tools, tmp_path):
         root = debian_files(tools, "compose", "usr/bin/docker-compose")

@@ -7,7 +7,7 @@ import pyarrow.parquet
 import pytest
 
 from paired_sites import BUCKET, assert_equal_once_caught_up, gaps_of
-from polling import let_pass, until
+from polling import let_pass, polls, until
 from table_commands import expire_noncurrent, holders, run, versions
 from test_site_clashes import part, reunite, unpair
 
@@ -190,6 +190,49 @@ class TestReturn:
         wanted = {"commit": [0, 1], "none": [100]}.get(change, [0])
         assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == wanted
 
+    def test_a_catalog_loses_with_a_table_that_it_adds(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        row = pyarrow.table({"number": [0]})
+        catalog = hanoi.catalog().pyiceberg()
+        catalog.create_table(TABLE, row.schema, location=f"s3://{BUCKET}/fixed").append(row)
+        catalog.drop_table(TABLE)
+        part(pair)
+        saigon.delete(next(key for key in saigon.contents() if key.startswith("fixed/data/")))
+        catalog.create_table(TABLE, row.schema, location=f"s3://{BUCKET}/fixed").append(row)
+        reunite(pair)
+        assert [site.catalog().pyiceberg().list_tables("sales") for site in pair.sites] == [[], []]
+
+    def test_objects_that_are_named_like_metadata_files_make_no_table(self, new_pair):
+        pair = new_pair()
+        keys = ["report.csv", "metadata/a.pdf.metadata.json", "a.pdf.metadata.json.gz"]
+        hanoi, saigon = pair.begin(dict.fromkeys([*keys, "scratch"], b"old"))
+        part(pair)
+        for key in keys:
+            hanoi.put(key, b"new")
+        saigon.delete("scratch")
+        reunite(pair)
+        assert [saigon.get(key) for key in keys] == [b"new"] * 3
+
+    def test_no_delete_marker_of_a_new_pairing_overtakes_a_commit(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        hanoi.delta().write(0)
+        unpair(pair)
+        [file] = [key for key in hanoi.contents() if key.endswith(".parquet")]
+        # This file can't be replicated, and so holds the next commit back.
+        hanoi.put_with_customer_key("delta/held")
+        hanoi.delta().write(1, mode="overwrite")
+        for _ in range(2):
+            hanoi.delete(file)
+        pair.join()
+        hanoi.gap("failed")
+        for _ in polls(5, 0.5):
+            assert saigon.delta().numbers() == [0]
+        hanoi.command("replication", "retry", BUCKET, "--give-up")
+        until(lambda: saigon.get(file) == 404, "the markers have followed the commit", 30)
+        assert saigon.delta().numbers() == [1]
+
     def test_an_overwritten_file_loses_with_its_commits(self, begin):
         pair = begin()
         hanoi, saigon = pair.sites
@@ -240,8 +283,7 @@ class TestReturn:
         reunite(pair)
         assert table.numbers() == saigon.delta().numbers() == [0, 1, 2]
 
-    def test_a_site_whose_snapshot_keeps_a_losing_commit_takes_no_writes(self, begin):
-        pair = begin()
+    def cause_conflict(self, pair):
         hanoi, saigon = pair.sites
         hanoi.delta().write(0)
         part(pair)
@@ -251,11 +293,28 @@ class TestReturn:
         hanoi.command("bucket", "snapshot", "create", BUCKET, "nightly")
         pair.heal()
         hanoi.follow()
-        hanoi.gap("conflict")
+        for site in pair.sites:
+            site.gap("conflict")
+        return pair.sites
+
+    def test_the_active_site_can_leave_a_standby_that_is_lost_during_a_conflict(self, begin):
+        hanoi, saigon = self.cause_conflict(begin())
+        hanoi.cluster.kill_all()
+        saigon.command("site", "unpair", "hanoi")
+        assert saigon.delta().numbers() == [0, 10]
+
+    @pytest.mark.parametrize("peer", ["up", "lost"])
+    def test_a_site_whose_snapshot_keeps_a_losing_commit_takes_no_writes(self, begin, peer):
+        hanoi, saigon = self.cause_conflict(begin())
+        if peer == "lost":
+            hanoi.catch_up()
+            saigon.cluster.kill_all()
         for words in ["failover"], ["unpair", "saigon"]:
             assert "snapshots" in hanoi.command("site", *words, wanted=6)["message"]
         hanoi.command("bucket", "snapshot", "delete", "nightly")
-        hanoi.comes_to_list_no_loss()
+        hanoi.sees(lambda it: not gaps_of(it, "conflict"), "the conflict has ended")
+        if peer == "up":
+            hanoi.comes_to_list_no_loss()
         hanoi.command("site", "unpair", "saigon")
         assert hanoi.delta().numbers() == [0, 10]
 

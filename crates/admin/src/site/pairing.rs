@@ -128,7 +128,10 @@ pub(crate) async fn unpair(operator: &Operator, peer: &str) -> Result<Report<Sit
         }
         let way_out =
             "Then repeat this command. To end the pair all the same, first run: plinth site failover --incomplete";
-        moves::check_no_conflict(&status::paired(operator).await?.1, way_out)?;
+        // A conflict concerns only the standby's tables.
+        if !site.position.role.leads() {
+            moves::check_no_conflict(&status::paired(operator).await?.1, way_out)?;
+        }
         operator.change(IamCommand::UnpairSite.into()).await?;
     }
     let rows = operator.client.all_buckets(None).filter(|row| row.rules().site_rule().is_some()).await?;

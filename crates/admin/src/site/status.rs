@@ -43,6 +43,10 @@ async fn view(operator: &Operator, with_keys: bool) -> Result<SiteView, Error> {
             vec![Gap { is_loss: false, ..Gap::new(GapKind::Comparing, "this site", text) }]
         }
     };
+    // The active site only repeats the conflicts that the standby has found, and its last report may be old.
+    if !site.position.role.leads() {
+        view.state.progress.gaps.retain(|gap| !gap.is(GapKind::Conflict));
+    }
     view.state.own_gaps.extend(recent);
     Ok(view)
 }

@@ -203,7 +203,12 @@ mod tests {
     #[test]
     fn a_metadata_file_with_a_random_name_is_never_hidden() {
         assert_eq!(hidden(&[("1-a.metadata.json", Unsent, 10, 10), ("1-b.metadata.json", Theirs, 20, 30)]), []);
-        assert_eq!(["docs/a.pdf.metadata.json", "t/metadata/v2.metadata.json"].map(table_of), [None, Some("t/")]);
+        for key in ["docs/1.metadata.json", "docs/a.pdf.metadata.json.gz", "metadata/a.pdf.metadata.json"] {
+            assert_eq!(table_of(key), None, "{key}");
+        }
+        for name in ["v2.metadata.json", "00002.metadata.json", "v2.gz.metadata.json", "v2.metadata.json.gz"] {
+            assert_eq!(table_of(&format!("t/metadata/{name}")), Some("t/"), "{name}");
+        }
     }
 
     #[test]

@@ -49,14 +49,6 @@ pub fn is_pointer(key: &str) -> bool {
     key == CATALOG_KEY || POINTER_NAMES.contains(&name_of(key))
 }
 
-/// Returns whether a commit is an Iceberg metadata file with a random name. Such a file never collides with another writer's
-/// file, and becomes a part of its table only when a catalog names it.
-pub fn has_unique_name(key: &str) -> bool {
-    let name = name_of(key);
-    let is_metadata = name.ends_with(ICEBERG_COMMIT_ENDINGS[0]) || name.ends_with(ICEBERG_COMPRESSED_ENDING);
-    is_metadata && name.contains('-')
-}
-
 /// Returns the folder of a commit, with its last slash. The commits of one table keep their order.
 pub fn commit_folder(key: &str) -> Option<&str> {
     log_folder(key).or_else(|| tag_folder(key))

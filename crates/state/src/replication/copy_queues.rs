@@ -167,7 +167,8 @@ impl<V: View> Apply<'_, V> {
             _ if self.is_commit(key) => Lane::Commits,
             _ if key == CATALOG_KEY => Lane::Trailing,
             Lane::New if row.marker => Lane::Trailing,
-            Lane::Old if self.is_last_marker(name, key, row)? => Lane::Trailing,
+            // An old marker may lie between files, which overtake it here. Only a site is sure to put it in its place.
+            Lane::Old if row.marker && name.destination.is_site() && self.follows(RULES_REWRITES) => Lane::Trailing,
             _ => from,
         };
         let (mut copy, mut entry) = self.leave_lane(name, key, row, lane)?;
@@ -180,16 +181,6 @@ impl<V: View> Apply<'_, V> {
             copy.since = row.modified.min(self.now);
         }
         self.enter_lane(name, row, copy, &entry)
-    }
-
-    /// Returns whether an old version for the other site is a delete marker that hides its key. It must not overtake the commits
-    /// that gave the file up. An earlier marker can't wait for them: it lies between files, for which the commits wait.
-    fn is_last_marker(&self, name: &CopyQueueName, key: &str, row: &ObjectRow) -> Result<bool, StateError> {
-        if !(row.marker && name.destination.is_site() && self.follows(RULES_REWRITES)) {
-            return Ok(false);
-        }
-        let latest = version_lookup::find(self, name.bucket, key, None)?;
-        Ok(latest.is_some_and(|latest| latest.row.version_id() == row.version_id()))
     }
 
     /// Moves the held delete markers of a key that is being rewritten among the new versions. Returns whether it had any.

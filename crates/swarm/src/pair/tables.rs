@@ -150,7 +150,11 @@ impl Table<'_> {
         match work {
             TableWork::Append => self.commit(dice, Some(&head), head.files.clone()).await.map(drop),
             TableWork::Compact => self.commit(dice, Some(&head), Vec::new()).await.map(drop),
-            TableWork::Vacuum => self.delete(unused.into_iter().filter(|key| listing.served(key).is_some())).await,
+            TableWork::Vacuum => {
+                // Like delta-rs, some writers delete again what an earlier vacuum has deleted.
+                let repeats = dice.one_in(3);
+                self.delete(unused.into_iter().filter(|key| repeats || listing.served(key).is_some())).await
+            }
             TableWork::Purge => {
                 for key in unused.into_iter().filter(|key| listing.served(key).is_none()) {
                     for version in listing.versions(key).iter().filter(|it| !it.is_marker) {

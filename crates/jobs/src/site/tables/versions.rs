@@ -6,12 +6,12 @@ use plinth_client::Client;
 use plinth_protocol::meta::LIST_ENTRIES_MAX;
 use plinth_protocol::object::versions::VersionsQuery;
 use plinth_protocol::object::{BucketRow, ObjectRow};
-use plinth_protocol::replication::{
-    CATALOG_KEY, CopyEntry, CopyQueue, Destination, Lane, has_unique_name, table_folder,
-};
+use plinth_protocol::replication::{CATALOG_KEY, CopyEntry, CopyQueue, Destination, Lane, table_folder};
 use plinth_protocol::site::keys::{KeyResult, KeyStep};
 use plinth_protocol::{Failure, FailureKind, GroupId, HybridTime, VersionId};
 
+/// The endings of Iceberg's metadata files. The first two are those of compressed ones.
+const METADATA_ENDINGS: [&str; 3] = [".gz.metadata.json", ".metadata.json.gz", ".metadata.json"];
 /// Entries of a page when one key is listed. The rest of the page has longer keys, which are not needed.
 const KEY_PAGE_ENTRIES_MAX: u32 = 64;
 
@@ -73,11 +73,13 @@ impl Version {
     }
 }
 
-/// Returns whether both sites could give a commit this key. Iceberg counts its metadata files only in a folder `metadata/`, and
-/// other programs use the same suffix for ordinary objects.
+/// Returns whether both sites could give a commit this key. Among Iceberg's metadata files, that holds only for those that have a
+/// number for a name, in a folder `metadata/`. Others have random names, or are ordinary objects with the same suffix.
 fn can_collide(key: &str) -> bool {
-    let is_elsewhere = key.ends_with(".metadata.json") && key.rsplit('/').nth(1) != Some("metadata");
-    !has_unique_name(key) && !is_elsewhere
+    let Some(stem) = METADATA_ENDINGS.iter().find_map(|ending| key.strip_suffix(ending)) else { return true };
+    let mut names = stem.rsplit('/');
+    let number = names.next().map(|name| name.strip_prefix('v').unwrap_or(name)).unwrap_or_default();
+    !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()) && names.next() == Some("metadata")
 }
 
 /// Returns the table of which a key is a commit that could conflict with one of the active site: the table's folder, or the key
