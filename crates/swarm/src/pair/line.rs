@@ -22,6 +22,8 @@ pub(super) enum Condition {
     Cut,
     /// The calls pass, and no replica does.
     HoldsReplicas,
+    /// Replicas pass, and no call does.
+    HoldsCalls,
     /// Each replica is delayed by another time.
     Slow,
     /// Replicas arrive, and their answers don't.
@@ -69,6 +71,7 @@ impl Line {
         let mut request = vec![0; PIPE_BYTES];
         let mut answer = vec![0; PIPE_BYTES];
         let mut is_replica = false;
+        let mut is_call = false;
         loop {
             tokio::select! {
                 biased;
@@ -76,13 +79,15 @@ impl Line {
                     let bytes = &request[..count?];
                     let is_head = ["PUT /", "POST /", "DELETE /", "GET /"].iter().any(|it| bytes.starts_with(it.as_bytes()));
                     if is_head {
-                        is_replica = !bytes.starts_with(b"GET /") && !bytes.starts_with(b"PUT /_site");
+                        is_call = bytes.starts_with(b"PUT /_site");
+                        is_replica = !bytes.starts_with(b"GET /") && !is_call;
                     }
                     let condition = self.state().0;
                     match condition {
                         _ if bytes.is_empty() => return Ok(()),
                         Condition::Cut => return Ok(()),
                         Condition::HoldsReplicas if is_replica => return Ok(()),
+                        Condition::HoldsCalls if is_call => return Ok(()),
                         Condition::Slow if is_replica && is_head => {
                             let delay_ms = self.state().1.below(DELAY_MS_MAX);
                             tokio::time::sleep(Duration::from_millis(delay_ms)).await;

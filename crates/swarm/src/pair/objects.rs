@@ -6,6 +6,8 @@ use crate::dice::Dice;
 
 /// The keys that are overwritten.
 const SHARED_KEYS: u64 = 3;
+/// The time between two versions that a status must tell apart.
+const BETWEEN_VERSIONS: std::time::Duration = std::time::Duration::from_secs(3);
 /// What the keys begin with that are written only once.
 pub(super) const NEW_PREFIX: &str = "plain/new-";
 
@@ -29,6 +31,14 @@ pub(super) async fn work(pair: &Pair, dice: &Dice, site: usize, work: ObjectWork
         ObjectWork::DeleteLatest => {
             let key = dice.choose(&listing.keys("plain/"))?;
             pair.delete_version(site, key, &listing.versions(key).first()?.id).await
+        }
+        ObjectWork::DeleteEarlier => {
+            let key = format!("plain/key-{}", dice.below(SHARED_KEYS));
+            pair.write(site, &key, content(dice)).await?;
+            let earlier = pair.list(site).await?.served(&key)?.to_owned();
+            tokio::time::sleep(BETWEEN_VERSIONS).await;
+            pair.write(site, &key, content(dice)).await?;
+            pair.delete_version(site, &key, &earlier).await
         }
         ObjectWork::Erase => {
             pair.erase(site, &[dice.choose(&listing.keys(NEW_PREFIX))?]).await;

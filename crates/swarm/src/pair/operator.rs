@@ -1,5 +1,6 @@
 //! The steps of the two sites' operators, and the accidents of their machines.
 
+use super::history::Listing;
 use super::oracles::Warning;
 use super::plan::{NAMES, TABLES};
 use super::sides::{BUCKET, Pair, Status, within};
@@ -15,6 +16,8 @@ use tokio::time::sleep;
 const PATIENCE: Duration = Duration::from_secs(25);
 /// How long a site may take to start, or to accept writes after it was told to.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
+/// How long a step waits for replicas on a sound line.
+const REPLICA_TIME_MAX: Duration = Duration::from_secs(6);
 /// How long the shards may take to let go of a deleted snapshot.
 const RELEASE_TIME: Duration = Duration::from_secs(6);
 
@@ -78,6 +81,15 @@ impl Pair {
 
     pub(super) async fn await_following(&self, site: usize) {
         within(PATIENCE, async || self.status(site).await.is_none_or(|it| it.role() == "standby")).await;
+    }
+
+    pub(super) async fn await_replicas(&self, site: usize) {
+        let Some(wanted) = self.list(1 - site).await else { return };
+        let has_latest = |own: Listing| {
+            let ids = own.ids();
+            wanted.keys("").into_iter().all(|key| wanted.served(key).is_none_or(|id| ids.contains(id)))
+        };
+        within(REPLICA_TIME_MAX, async || self.list(site).await.is_none_or(has_latest)).await;
     }
 
     /// Returns the status of a standby that is about to take the writes. Its operator first deletes its snapshots, as the gap
@@ -157,11 +169,16 @@ impl Pair {
         let command = async |line: &str| self.sides[site].site.plinth(line).await.is_ok();
         for change in self.status(site).await?.list("changes") {
             let line = format!("site accept {} --confirm {BUCKET} --reason drawn", change["id"]);
-            let is_accepted = command(&line).await || has_checked && command(&format!("{line} --allow-in-use")).await;
+            let used = self.used_files(site).await;
+            let is_unchecked = command(&line).await;
+            let is_accepted = is_unchecked || has_checked && command(&format!("{line} --allow-in-use")).await;
             match text(change, "kind") {
                 "erasure" => {
                     self.count(if is_accepted { "accepted erasures" } else { "refused erasures" }, 1);
                     self.await_erasures(site).await;
+                    if is_unchecked {
+                        self.check_accepted_erasure(site, &used).await;
+                    }
                 }
                 "removal" => self.count("accepted removals", is_accepted.into()),
                 _ => {}

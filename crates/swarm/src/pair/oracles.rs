@@ -87,6 +87,48 @@ impl Pair {
         }
     }
 
+    /// Demands whole tables of a standby that could take over without a warning. Its operator may fail over at any moment.
+    pub(super) async fn check_standby_tables(&self, site: usize) {
+        let first = self.flaws(site).await;
+        let is_clear = async || {
+            let status = self.status(site).await;
+            status.is_some_and(|it| it.role() == "standby" && !it.warns() && it.counted("unsent") == 0)
+        };
+        if first.is_empty() || !is_clear().await {
+            return;
+        }
+        // A listing that spans shards can show a file from before a commit, or a commit from before a delete marker.
+        let mut flaws = self.flaws(site).await;
+        flaws.retain(|flaw| first.iter().any(|it| it.text == flaw.text));
+        if let Some(Flaw { text, .. }) = flaws.first()
+            && is_clear().await
+        {
+            self.find(Oracle::Tables, format!("{} could take over without gaps, but {text}", NAMES[site]));
+        }
+    }
+
+    /// Returns the files that a site's newest commits name, and that it serves.
+    pub(super) async fn used_files(&self, site: usize) -> BTreeSet<String> {
+        let mut used = BTreeSet::new();
+        let Some(listing) = self.list(site).await else { return used };
+        for folder in TABLES {
+            if let Ok(Some((_, commit))) = (Table { pair: self, site, folder }).head(&listing).await {
+                used.extend(commit.files.into_iter().filter(|file| listing.served(file).is_some()));
+            }
+        }
+        used
+    }
+
+    /// Demands that an erasure which was accepted without `--allow-in-use` has taken no file from a table. `used` has the
+    /// files that the tables had before.
+    pub(super) async fn check_accepted_erasure(&self, site: usize, used: &BTreeSet<String>) {
+        for Flaw { key, text } in self.flaws(site).await {
+            if used.contains(&key) && self.history.borrow().is_erased(&key) {
+                self.find(Oracle::Tables, format!("{} has accepted an erasure, and now {text}", NAMES[site]));
+            }
+        }
+    }
+
     /// Returns the kinds of gap that could concern a key which the standby answers differently.
     fn gaps_for(&self, standby: usize, listing: &Listing, key: &str) -> Vec<&'static str> {
         let history = self.history.borrow();

@@ -46,6 +46,8 @@ pub(super) enum ObjectWork {
     Delete,
     /// Deletes the latest version or delete marker by its id.
     DeleteLatest,
+    /// Overwrites a key twice with a pause between, and deletes the first of the two versions by its id.
+    DeleteEarlier,
     Erase,
 }
 
@@ -80,6 +82,8 @@ pub(super) enum Step {
     },
     /// Waits a while until a site calls itself the standby.
     AwaitFollowing(usize),
+    /// Waits a while until a site has the other one's latest versions, and no longer.
+    AwaitReplicas(usize),
     FailOver(usize),
     FailBack {
         site: usize,
@@ -125,7 +129,7 @@ impl PairPlan {
         skews_ms[dice.below(2) as usize] = dice.pick([0, 0, 2_000, 30_000, 200_000]);
         let has_rule = !dice.one_in(3);
         let mut table_work = vec![Append, Append, Append, Compact, Compact, Vacuum, Vacuum];
-        let rarer = [Purge, TrimLog, Recreate, Restore, Erase, Erase, Reload, RollBack];
+        let rarer = [Purge, TrimLog, Recreate, Restore, Restore, Erase, Erase, Reload, RollBack];
         table_work.extend(rarer.into_iter().filter(|_| dice.one_in(3)));
         let mut author = Author { dice, steps: Vec::new(), active: 0, table_work };
         for _ in 0..author.dice.within(1..4) {
@@ -169,8 +173,17 @@ impl Author {
                     }
                 }
                 13..18 => {
-                    let work =
-                        self.dice.pick([Create, Create, Overwrite, Overwrite, Delete, Delete, DeleteLatest, Erase]);
+                    let work = self.dice.pick([
+                        Create,
+                        Create,
+                        Overwrite,
+                        Overwrite,
+                        Delete,
+                        Delete,
+                        DeleteLatest,
+                        DeleteEarlier,
+                        Erase,
+                    ]);
                     self.steps.push(Step::Object { site, work });
                 }
                 _ => self.aside(),
@@ -199,10 +212,12 @@ impl Author {
     fn part(&mut self) {
         use Condition::*;
         let old = self.active;
-        let condition = self.dice.pick([Cut, Cut, Cut, HoldsReplicas, HoldsReplicas, Slow, LosesAnswers, Sound]);
+        let condition =
+            self.dice.pick([Cut, Cut, Cut, HoldsReplicas, HoldsReplicas, HoldsCalls, Slow, LosesAnswers, Sound]);
         self.lines(condition, self.dice.pick([Cut, Sound]));
         self.work(old, 1..7);
         self.pause();
+        self.maybe(2, Step::Accept(1 - old));
         self.lines(Cut, Cut);
         self.maybe(2, Step::Lose(old));
         self.active = 1 - old;
@@ -240,7 +255,41 @@ impl Author {
         self.pause();
     }
 
+    /// Adds a fault of the line without a failover. The standby falls behind in one way, and its operator accepts what arrives.
+    fn lag(&mut self) {
+        use {Condition::*, TableWork::*};
+        let (site, table) = (self.active, self.dice.pick([0, 1]));
+        self.steps.extend([Compact, Vacuum].map(|work| Step::Table { site, table, work }));
+        self.steps.push(Step::CatchUp);
+        self.lines(self.dice.pick([HoldsReplicas, HoldsReplicas, HoldsCalls, Slow]), Sound);
+        self.steps.push(Step::Table { site, table, work: self.dice.pick([Restore, Erase, Purge, Compact]) });
+        self.maybe(2, Step::Object { site, work: ObjectWork::DeleteEarlier });
+        self.work(site, 0..3);
+        self.steps.push(Step::Wait(Duration::from_secs(4)));
+        self.steps.push(Step::Accept(1 - site));
+        self.lines(Sound, Sound);
+    }
+
+    /// Adds a return that ends just after the active site has changed a table with unsent commits.
+    fn hasty_return(&mut self, table: usize) {
+        let standby = 1 - self.active;
+        self.lines(Condition::Sound, Condition::Sound);
+        self.steps.extend([Step::AwaitFollowing(standby), Step::CatchUp]);
+        let work = self.dice.pick([TableWork::Append, TableWork::Compact]);
+        self.steps.extend([Step::Table { site: self.active, table, work }, Step::AwaitReplicas(standby)]);
+        if self.dice.one_in(3) {
+            self.steps.push(Step::Unpair(standby));
+            return self.pair_again();
+        }
+        self.steps.push(Step::FailOver(standby));
+        self.active = standby;
+        self.reunite();
+    }
+
     fn episode(&mut self) {
+        if self.dice.one_in(3) {
+            self.lag();
+        }
         self.work(self.active, 1..6);
         if !self.dice.one_in(6) {
             self.steps.push(Step::CatchUp);
@@ -251,6 +300,11 @@ impl Author {
             1 | 2 => {
                 self.reunite();
                 self.pair_again();
+            }
+            3 | 4 => {
+                let table = self.dice.pick([0, 1]);
+                self.steps.push(Step::Table { site: 1 - self.active, table, work: TableWork::Append });
+                self.hasty_return(table);
             }
             _ => self.reunite(),
         }

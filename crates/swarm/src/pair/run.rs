@@ -26,6 +26,8 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(2_400);
 const DAY_MS: u64 = 4_000;
 /// How long two sound sites may take to become equal.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(120);
+/// The pause between two looks at the sites during a wait.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
 /// The rule that the manual recommends for a warehouse with versioning.
 const RULE: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabled</Status><Filter></Filter>\
     <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
@@ -102,7 +104,7 @@ impl Pair {
             self.sides[0].site.trace.note(format_args!("STEP {number}: {step:?}"));
             self.perform(*step, &Dice::new(self.plan.seed, 1_000 + *number as u64)).await;
             // These steps take no time, so that the next one can meet what has just begun.
-            if !matches!(step, Step::Line { .. } | Step::AwaitFollowing(_)) {
+            if !matches!(step, Step::Line { .. } | Step::AwaitFollowing(_) | Step::AwaitReplicas(_)) {
                 self.look().await;
             }
             if !self.findings.borrow().is_empty() {
@@ -119,7 +121,18 @@ impl Pair {
         for site in (0..2).filter(|site| !self.sides[*site].is_lost.get()) {
             self.check_tables(site, Warning::default()).await;
             self.check_status(site).await;
+            self.check_standby_tables(site).await;
         }
+    }
+
+    /// Lets time pass, and looks at the sites in between.
+    async fn wait(&self, time: Duration) {
+        let end = tokio::time::Instant::now() + time;
+        while tokio::time::Instant::now() + WATCH_EVERY < end {
+            tokio::time::sleep(WATCH_EVERY).await;
+            self.look().await;
+        }
+        tokio::time::sleep_until(end).await;
     }
 
     async fn set_up(&self) -> Option<()> {
@@ -164,13 +177,14 @@ impl Pair {
             Step::Object { site, work } if self.accepts_writes(site).await => {
                 _ = objects::work(self, dice, site, work).await
             }
-            Step::Wait(time) => tokio::time::sleep(time).await,
+            Step::Wait(time) => self.wait(time).await,
             Step::CatchUp => _ = self.catch_up().await,
             Step::Line { from, condition } => self.sides[from].line.set(condition),
             Step::Lose(site) => self.lose(site).await,
             Step::Start(site) => self.start(site).await,
             Step::Crash { site, is_gateway } if is_up(site) => self.crash(site, is_gateway).await,
             Step::AwaitFollowing(site) => self.await_following(site).await,
+            Step::AwaitReplicas(site) => self.await_replicas(site).await,
             Step::FailOver(site) => _ = self.fail_over(site).await,
             Step::FailBack { site, may_leave_gaps } => _ = self.fail_back(site, may_leave_gaps).await,
             Step::Accept(site) => _ = self.accept(site, false).await,
