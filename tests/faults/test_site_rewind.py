@@ -190,6 +190,32 @@ class TestReturn:
         wanted = {"commit": [0, 1], "none": [100]}.get(change, [0])
         assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == wanted
 
+    def test_the_clean_up_of_a_log_costs_an_untouched_table_no_commit(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        hanoi.delta().write(0)
+        part(pair)
+        hanoi.delta().write(1)
+        hanoi.delta().open().create_checkpoint()
+        hanoi.delete(f"delta/_delta_log/{0:020}.json")
+        reunite(pair)
+        assert hanoi.delta().numbers() == saigon.delta().numbers() == [0, 1]
+
+    def test_a_snapshot_over_unsent_commits_stops_a_takeover_before_it_is_a_conflict(self, begin):
+        pair = begin()
+        hanoi, _ = pair.sites
+        hanoi.delta().write(0)
+        part(pair)
+        hanoi.delta().write(1)
+        hanoi.command("bucket", "snapshot", "create", BUCKET, "nightly")
+        pair.heal()
+        hanoi.follow()
+        assert not gaps_of(hanoi.catch_up(), "conflict")
+        for words in ["failover"], ["unpair", "saigon"]:
+            assert "snapshots" in hanoi.command("site", *words, wanted=6)["message"]
+        hanoi.fail_over("--incomplete")
+        assert hanoi.delta().numbers() == [0, 1]
+
     def test_a_catalog_loses_with_a_table_that_it_adds(self, begin):
         pair = begin()
         hanoi, saigon = pair.sites

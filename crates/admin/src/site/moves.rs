@@ -10,8 +10,10 @@ use plinth_diagnostics::site::SitePair;
 use plinth_diagnostics::wording::count_text;
 use plinth_protocol::Failure;
 use plinth_protocol::meta::IamCommand;
+use plinth_protocol::replication::Lane;
 use plinth_protocol::site::gaps::GapKind;
 use plinth_protocol::site::{MoveSite, Position, SiteRole, SiteRow};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -64,10 +66,35 @@ pub(super) fn still_judged(so_far: &str, bucket: &str) -> Error {
     ))
 }
 
-/// Refuses to take the writes while tables would mix the commits of both sites. `way_out` says how to do it all the same.
-pub(super) fn check_no_conflict(pair: &SitePair, way_out: &str) -> Result<(), Error> {
-    let Some(gap) = pair.gaps.iter().find(|gap| gap.kind == GapKind::Conflict.name()) else { return Ok(()) };
-    Err(conflict(format!("tables in {} could break: {}. {way_out}", gap.subject, gap.text)))
+/// Refuses to take the writes while tables could mix the commits of both sites. `way_out` says how to do it all the same.
+pub(super) async fn check_no_conflict(operator: &Operator, pair: &SitePair, way_out: &str) -> Result<(), Error> {
+    if let Some(gap) = pair.gaps.iter().find(|gap| gap.kind == GapKind::Conflict.name()) {
+        return Err(conflict(format!("tables in {} could break: {}. {way_out}", gap.subject, gap.text)));
+    }
+    // The gap is found only by the next pass through a bucket, and a replica may cause it at any moment until then.
+    let rows = operator
+        .client
+        .all_buckets(None)
+        .filter(|row| row.rules().rewind.is_some() || row.rules().is_snapshot())
+        .await?;
+    let snapshots = rows.iter().filter(|row| row.rules().is_snapshot());
+    let sources = BTreeSet::from_iter(snapshots.filter_map(|row| row.rules().origin).map(|origin| origin.parent));
+    if !rows.iter().any(|row| sources.contains(&row.bucket)) {
+        return Ok(());
+    }
+    for (_, queue) in operator.client.site_queues().await? {
+        let bucket = queue.name.bucket;
+        let is_returning = rows.iter().any(|row| row.bucket == bucket);
+        let has_held = [Lane::Commits, Lane::Trailing].into_iter().any(|lane| queue.count(lane).versions > 0);
+        if is_returning && has_held && sources.contains(&bucket) {
+            return Err(conflict(format!(
+                "tables in {} could break: its snapshots may keep unsent commits or delete markers in place. Delete those \
+                 snapshots. {way_out}",
+                queue.bucket
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Makes this site the one that takes writes, without asking the other.
@@ -83,7 +110,7 @@ pub(crate) async fn failover(operator: &Operator, incomplete: bool) -> Result<Re
             ));
         }
         if !incomplete {
-            check_no_conflict(&before, "To take over all the same, add --incomplete")?;
+            check_no_conflict(operator, &before, "To take over all the same, add --incomplete").await?;
         }
         lost = status::losses(&before) + &status::changes(&before);
         if !before.changes.is_empty() {

@@ -130,7 +130,7 @@ pub(crate) async fn unpair(operator: &Operator, peer: &str) -> Result<Report<Sit
             "Then repeat this command. To end the pair all the same, first run: plinth site failover --incomplete";
         // A conflict concerns only the standby's tables.
         if !site.position.role.leads() {
-            moves::check_no_conflict(&status::paired(operator).await?.1, way_out)?;
+            moves::check_no_conflict(operator, &status::paired(operator).await?.1, way_out).await?;
         }
         operator.change(IamCommand::UnpairSite.into()).await?;
     }

@@ -8,7 +8,7 @@
 //! | held lane | its entries | what they wait for, in every shard of the bucket |
 //! | --- | --- | --- |
 //! | `Commits` | commits of tables | earlier files, earlier notes, a running resync, and deferred or failed files of the same table |
-//! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones, and the resync that has queued them |
+//! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones, and for a standby site a running resync |
 //!
 //! A *note* asks for a key to be compared with the standby site, for example after an undelete. These waits can't
 //! deadlock. Files wait for neither lane. A note may depend on a commit that waits for that very note, so
@@ -46,11 +46,10 @@ pub(super) fn may_hold(queue: &CopyQueue, lane: Lane) -> bool {
     has_stuck && (lane == Lane::Commits || queue.holds().has_commits)
 }
 
-/// Returns whether a held lane must wait for a running resync. Commits wait for the files that it has yet to queue, and the
-/// trailing entries that it has queued wait for such commits.
+/// Returns whether a held lane must wait for a running resync. Commits wait for the files that it has yet to queue. For the other
+/// site of a pair, trailing entries wait for such commits too.
 fn awaits_resync(queue: &CopyQueue, lane: Lane) -> bool {
-    let holds = queue.holds();
-    holds.is_resyncing && (lane == Lane::Commits || holds.trailing.since <= holds.requeued)
+    queue.holds().is_resyncing && (lane == Lane::Commits || queue.name.destination.is_site())
 }
 
 /// Permission to send the entries up to `up_to`: everything that they depend on was sent, deferred or failed. The
@@ -379,10 +378,11 @@ mod tests {
     }
 
     #[test]
-    fn a_resync_holds_only_the_delete_markers_that_it_has_queued() {
-        for (requeued, cleared) in [(9, None), (8, Some(9))] {
+    fn a_resync_holds_delete_markers_only_for_a_site() {
+        for (target, cleared) in [("_site-south", None), ("south", Some(9))] {
             let (mut gate, mut own) = (Gate::default(), queue(9, &[(Lane::Trailing, 9)]));
-            own.holds = Some(Holds { is_resyncing: true, requeued: Some(HybridTime(requeued)), ..own.holds() });
+            own.name.destination.target = target.into();
+            own.holds = Some(Holds { is_resyncing: true, ..own.holds() });
             poll(&mut gate, &own, Some(&queue(70, &[])));
             assert_eq!(poll(&mut gate, &own, Some(&queue(70, &[]))), [None, cleared]);
         }

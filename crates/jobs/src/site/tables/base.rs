@@ -4,7 +4,8 @@
 //! Files that arrive later are ignored, but commits are not. The catalog's base covers `~catalog`, and the pointers of the tables
 //! that its unsent versions drop: a commit writes only its table's pointer (`catalog`).
 //!
-//! A base is void if the table's last shared commit lies under an unsent delete marker, as it does if the table was deleted here.
+//! A base is void if the table's last shared commit lies under an unsent delete marker, as it does if the table was deleted here,
+//! unless a later commit has outlived that marker, as after the clean-up of a log.
 //! The same holds if numbered commits were overwritten and others deleted, as when another table was copied over it.
 //! It is also void if a replica has reached the folder since the first unsent commit, because the digest would include it.
 
@@ -117,15 +118,23 @@ impl<'a> Survey<'a> {
     /// pointers, whose names have no number.
     fn is_copied_over(&self) -> bool {
         let shared = || self.commits.iter().filter(|it| it.is_shared() && !it.marker);
-        let has_number = |it: &&Version| it.key.rsplit('/').next().is_some_and(|name| name.contains(char::is_numeric));
-        shared().any(|it| self.is_covered(it, true)) && shared().filter(has_number).any(|it| self.is_covered(it, false))
+        shared().any(|it| self.is_covered(it, true)) && shared().any(|it| has_number(it) && self.is_covered(it, false))
+    }
+
+    /// Returns whether the table's last shared commit was deleted here, and its log has not gone on from it.
+    fn is_deleted(&self, last: &Version) -> bool {
+        let is_marker = |it: &&Version| it.key == last.key && it.marker && it.whose == Whose::Unsent;
+        let markers = self.commits.iter().filter(is_marker).filter(|it| it.modified > last.modified);
+        let Some(deleted) = markers.map(|it| it.arrived).min() else { return false };
+        let goes_on = |it: &Version| it.is_contender() && has_number(it) && it.key > last.key && it.arrived < deleted;
+        !self.commits.iter().any(|it| goes_on(it) && !self.is_covered(it, true))
     }
 
     /// Returns the base of the table as it is now, if it has unsent commits.
     fn base(&self) -> Option<Base> {
         let first = self.first_unsent()?;
         let last_shared = self.commits.iter().filter(|it| it.is_shared() && !it.marker).max_by_key(|it| it.arrived);
-        let is_deleted = last_shared.is_some_and(|last| self.is_covered(last, true));
+        let is_deleted = last_shared.is_some_and(|last| self.is_deleted(last));
         let is_void = is_deleted || self.is_copied_over() || self.last_replica > Some(first.arrived);
         Some(Base {
             key: first.key.clone(),
@@ -133,6 +142,10 @@ impl<'a> Survey<'a> {
             covers: self.last_arrival,
         })
     }
+}
+
+fn has_number(commit: &Version) -> bool {
+    commit.key.rsplit('/').next().is_some_and(|name| name.contains(char::is_numeric))
 }
 
 /// Reads the stored bases of a bucket, if its cluster stores them.
@@ -260,6 +273,9 @@ mod tests {
     fn a_base_is_void_if_the_table_was_deleted_here_or_a_replica_came_first() {
         let is_void = |more| survey(&[more], None).base().unwrap().digest == VOID;
         assert!(is_void(("t/_delta_log/0.json!", Unsent, 19, 19)));
+        assert!(!is_void(("t/_delta_log/0.json!", Unsent, 22, 22)), "the log was cleaned after the next commit");
+        let dropped = [("t/_delta_log/0.json!", Unsent, 22, 22), ("t/_delta_log/1.json!", Unsent, 23, 23)];
+        assert_eq!(survey(&dropped, None).base().unwrap().digest, VOID);
         assert!(is_void(("t/other", Theirs, 15, 30)));
         assert!(!is_void(("t/other", Theirs, 15, 16)));
     }
