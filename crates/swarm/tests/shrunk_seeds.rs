@@ -124,3 +124,8 @@ fn a_version_that_an_accepted_erasure_has_deleted_is_not_received_again() {
 fn the_delete_markers_of_a_new_pairs_resync_wait_for_its_commits() {
     passes("2000001031");
 }
+
+#[test]
+fn an_object_that_is_sent_after_its_marker_has_expired_is_hidden_again() {
+    passes("2000004025");
+}

@@ -618,6 +618,9 @@ impl<V: View> Apply<'_, V> {
             CopyEnd::Error(_) | CopyEnd::Later(_) | CopyEnd::Behind => self.defer_copy(name, key, row, &result.end)?,
         }
         self.rewrite_version(name.bucket, key, &version);
+        if matches!(result.end, CopyEnd::Stored(_)) && !version.is_current && !version.row.marker {
+            self.note_late_object(name, key)?;
+        }
         Ok(())
     }
 

@@ -15,6 +15,7 @@
 use super::copy_queues::{QUEUE, UNTIMED, lane_from, name_key};
 use crate::StateError;
 use crate::machine::apply::{Apply, count_up};
+use crate::object::version_lookup;
 use crate::store::{Family, View, row_keys};
 use plinth_protocol::meta::{Command, Outcome, RULES_REWRITES, RULES_SITE_CHECKS, RefusalKind, RetentionChange};
 use plinth_protocol::object::ObjectRow;
@@ -144,6 +145,20 @@ impl<V: View> Apply<'_, V> {
         let since = unsent.filter(|_| removed.is_pending(&name.destination)).map_or(self.now, |copy| copy.since);
         let version = unsent.map_or(VersionId::NULL, |_| removed.replica_id());
         self.put_entry(name, Lane::Unchecked, &note(key, version, since))
+    }
+
+    /// Notes a key whose noncurrent object has just been sent, if the delete marker above it is not on its way. A lifecycle rule at
+    /// the other site may have removed that marker while it hid nothing, and the object is then current there.
+    pub(super) fn note_late_object(&mut self, name: &CopyQueueName, key: &str) -> Result<(), StateError> {
+        if !name.destination.is_site() || !self.follows(RULES_REWRITES) || self.is_following(name.bucket)? {
+            return Ok(());
+        }
+        match version_lookup::find(self, name.bucket, key, None)? {
+            Some(latest) if latest.row.marker && !latest.row.is_pending(&name.destination) => {
+                self.put_note(name, Lane::Doubted, key, VersionId::NULL)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Updates a standby's notes of a key for which a replica has arrived. A late one has not become the latest version.
