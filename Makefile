@@ -5,13 +5,13 @@ SHELL := /bin/bash
 # Targets run one after another: cargo and the clusters use all cores as it is.
 .NOTPARALLEL:
 
-# Outside the clone, so that a fresh clone compiles only what differs from the last one (tests/clones.py).
+# Outside the clone, so that a fresh clone compiles only what differs from the last one (deploy/build/clones.py).
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/plinth/target
 # RocksDB's C++ compiles once, into a static library in that folder.
-export ROCKSDB_LIB_DIR := $(shell CARGO_TARGET_DIR='$(CARGO_TARGET_DIR)' tests/rocksdb-library where)
+export ROCKSDB_LIB_DIR := $(shell CARGO_TARGET_DIR='$(CARGO_TARGET_DIR)' deploy/build/rocksdb-library where)
 export ROCKSDB_STATIC := 1
-export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc
-# What ships keeps AWS-LC's jitter entropy, whatever the caller's shell says. tests/rustc leaves it out of the test build.
+export RUSTC_WRAPPER ?= $(CURDIR)/deploy/build/rustc
+# What ships keeps AWS-LC's jitter entropy, whatever the caller's shell says. deploy/build/rustc leaves it out of the test build.
 unexport AWS_LC_SYS_NO_JITTER_ENTROPY
 
 # ARGS: more arguments for the program that the target runs. JOBS: how many compilers at a time. WORKERS: how many tests
@@ -63,17 +63,17 @@ env: this-clone ## Give plain cargo and editors the settings of make's build, an
 
 # The comparison with the last clone is left out where Python 3.11 or git is missing: `make demo` needs neither.
 this-clone:
-	@if $(PYTHON3) -c 'import tomllib' 2>/dev/null && command -v git >/dev/null; then $(PYTHON3) tests/clones.py $(CARGO_TARGET_DIR); fi
-	@tests/cargo-settings
+	@if $(PYTHON3) -c 'import tomllib' 2>/dev/null && command -v git >/dev/null; then $(PYTHON3) deploy/build/clones.py $(CARGO_TARGET_DIR); fi
+	@deploy/build/cargo-settings
 
 # For targets that run Plinth: what would stop them is said before the long build.
 this-machine:
-	@tests/debian-packages $(BUILD_PACKAGES)
-	@tests/check-machine $(JOBS)
+	@deploy/build/debian-packages $(BUILD_PACKAGES)
+	@deploy/build/check-machine $(JOBS)
 
 build-packages: this-clone
-	@tests/debian-packages $(BUILD_PACKAGES)
-	@CXX=clang++ JOBS=$(JOBS) tests/rocksdb-library build
+	@deploy/build/debian-packages $(BUILD_PACKAGES)
+	@CXX=clang++ JOBS=$(JOBS) deploy/build/rocksdb-library build
 
 include tests/tools.mk tests/tiers.mk tests/lints.mk tests/suites.mk crates/sim/sim.mk chaos/chaos.mk bench/bench.mk deploy/deploy.mk
 

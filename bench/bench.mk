@@ -9,7 +9,7 @@ bench: plinth ## The bench table against a real cluster; writes bench/RESULTS.md
 PEERS ?= $(CLIENT_TOOLS)/peers
 
 bench-peers: plinth $(VENV)/ready ## Plinth in turn with MinIO and SeaweedFS (micromamba); writes bench/PEERS.md (ARGS='--compare PROGRAM': with another build)
-	@tests/debian-packages iproute2
+	@deploy/build/debian-packages iproute2
 	@$(call python-unpack,bench)
 	@$(if $(findstring --compare,$(ARGS)),,[ -x $(PEERS)/bin/weed ] || micromamba create --quiet --yes --prefix $(PEERS) --channel conda-forge \
 		minio-server=2025.01.20.14.49.07 seaweedfs=4.18)

@@ -19,8 +19,8 @@ chaos-bugs: programs chaos-packages ## As root: see whether the scenarios notice
 	$(CHAOS) bugs $(CHAOS_OPTIONS) --jobs 3 --duration 10s --patience 60s $(ARGS)
 
 chaos-tool: programs chaos-packages ## As root: the tests of the chaos tool itself, of its disks, its network and its drivers
-	@tests/debian-packages openssh-client
-	@tests/debian-unpack $(CLIENT_TOOLS)/ssh openssh-server
+	@deploy/build/debian-packages openssh-client
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/ssh openssh-server
 	PLINTH=$(TESTED) PLINTH_SSHD=$(CLIENT_TOOLS)/ssh/files/usr/sbin/sshd \
 		$(CARGO) test --workspace --test integration -j $(JOBS) $(AS_ROOT) -- --ignored --test-threads 2 $(ARGS)
 
@@ -29,4 +29,4 @@ plinth-chaos: build-packages ## Build the chaos tool for use elsewhere (docs/cha
 	@echo "The programs are in $(CARGO_TARGET_DIR)/release."
 
 chaos-packages:
-	@tests/debian-packages e2fsprogs iproute2 nftables
+	@deploy/build/debian-packages e2fsprogs iproute2 nftables

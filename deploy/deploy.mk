@@ -17,11 +17,11 @@ pack = rm -rf $(2) && mkdir -p $(2)/build/release && cp $(1) $(2)/build/release/
 		--deb-revision $(DEB_REVISION) --output $(2)/ $(3) && rm -r $(2)/build
 
 deb: plinth $(CARGO_DEB) ## Build the Debian package (docs/operations/installing.md)
-	@tests/debian-packages dpkg-dev xz-utils
+	@deploy/build/debian-packages dpkg-dev xz-utils
 	@$(call pack,$(PLINTH),$(CARGO_TARGET_DIR)/debian)
 
 rpm: deb ## Build the RPM, with the same files
-	@tests/debian-packages rpm
+	@deploy/build/debian-packages rpm
 	@deploy/rpm/pack $(CARGO_TARGET_DIR)/debian/*.deb $(CARGO_TARGET_DIR)/rpm
 
 release: ## The package with its SBOM, sources and checksums (deploy/release/README.md)
@@ -30,7 +30,7 @@ release: ## The package with its SBOM, sources and checksums (deploy/release/REA
 RELEASED := $(CARGO_TARGET_DIR)/release-files
 
 release-files: build-packages $(CARGO_DEB) ## The same without the check of advisories: to see that a second build gives the same files
-	@tests/debian-packages dpkg-dev rpm xz-utils zstd
+	@deploy/build/debian-packages dpkg-dev rpm xz-utils zstd
 	rm -rf $(RELEASED)
 	deploy/release/gather $(RELEASED)
 	deploy/release/build $(RELEASED)/plinth-sources.tar.zst $(RELEASED)/plinth
@@ -41,18 +41,18 @@ release-files: build-packages $(CARGO_DEB) ## The same without the check of advi
 		&& dpkg-deb --fsys-tarfile plinth_*.deb | tar -xO ./usr/bin/plinth >plinth && sha256sum plinth* | tee SHA256SUMS
 
 packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH_FULL=1, as root: install and run it on booted Debian roots)
-	$(if $(PLINTH_FULL),@tests/debian-packages debootstrap iproute2 openssh-client procps)
+	$(if $(PLINTH_FULL),@deploy/build/debian-packages debootstrap iproute2 openssh-client procps)
 	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
 	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_{packaging,pages,role_scripts}.py \
 		tests/deploy/test_installing.py$(if $(PLINTH_FULL), tests/deploy/test_playbooks_with_roles.py,::TestPackage)
 
 container: $(UNDER_TEST) packaging-tools ## As root: build the container image with podman, and run the self-test in it
-	@tests/debian-packages debootstrap podman buildah crun
+	@deploy/build/debian-packages debootstrap podman buildah crun
 	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
 	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_container.py
 
 luks: $(UNDER_TEST) ## As root: an encrypted drive in an emulated machine, over a reboot
-	@tests/debian-packages debootstrap e2fsprogs qemu-system-x86 swtpm
+	@deploy/build/debian-packages debootstrap e2fsprogs qemu-system-x86 swtpm
 	tests/luks/run $(or $(PROGRAM),$(TESTED)) $(CARGO_TARGET_DIR)/luks
 	@mkdir -p $(RAN); sed -n 's/^RAN //p' $(CARGO_TARGET_DIR)/luks/second.log >$(RAN)/$@.jsonl
 
@@ -67,10 +67,10 @@ monitoring-scrape: programs monitoring-tools
 	$(PYTEST) -k 'TestScraped or TestAlertmanager' tests/deploy/test_monitoring.py
 
 packaging-tools: $(VENV)/ready $(PACKAGING)/venv/ready $(CARGO_DEB)
-	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
-	@tests/debian-unpack $(CLIENT_TOOLS)/compose docker-compose
-	@tests/debian-unpack $(CLIENT_TOOLS)/systemd systemd
-	@tests/debian-packages dpkg-dev lintian rpm rpmlint
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/compose docker-compose
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/systemd systemd
+	@deploy/build/debian-packages dpkg-dev lintian rpm rpmlint
 
 $(PACKAGING)/venv/ready: tests/requirements-packaging.txt | test-packages
 	@echo "Installing Ansible and linters into $(@D)"

@@ -13,7 +13,7 @@ rust-tests = set -eo pipefail; mkdir -p $(TOTALS); rm -f $(CAUGHT); chosen="$(1)
 	PLINTH_CAUGHT=$(CAUGHT) $(RUST_TESTS) -- $$chosen 2>&1 | tee $(TOTALS)/$@.log
 
 unit: build-packages ## The Rust tests of all crates (ARGS: parts of their names)
-	@tests/debian-packages softhsm2
+	@deploy/build/debian-packages softhsm2
 	$(call rust-tests,$(ARGS))
 	$(if $(ARGS),,set -o pipefail; $(CARGO) test --workspace --doc --quiet -j $(JOBS) 2>&1 | tee --append $(TOTALS)/$@.log)
 
@@ -62,7 +62,7 @@ clients-system: programs client-tools system-tools rust-clients
 	$(call clients-with,system and not alone) -n $(WORKERS)
 
 clients-ipv6: programs client-tools system-tools rust-clients ## As root: the S3 clients on ::1, in a network namespace without IPv4
-	@tests/debian-packages iproute2
+	@deploy/build/debian-packages iproute2
 	tests/as-root tests/ipv6-only env PLINTH_SHARDS=$${PLINTH_SHARDS:-$(SHARDS_OF_CLIENTS)} PLINTH_FULL=$(PLINTH_FULL) \
 		$(PYTEST) --rust-clients=$(RUST_CLIENTS) -m 'not warehouse' tests/s3
 
@@ -134,7 +134,7 @@ warehouse: programs warehouse-tools ## ClickHouse, Iceberg, Spark and Trino thro
 minio: programs $(VENV)/ready ## Replication, backups and moving in against a real MinIO, which micromamba installs
 	@[ -x $(CLIENT_TOOLS)/minio/bin/minio ] || micromamba create --quiet --yes --prefix $(CLIENT_TOOLS)/minio --channel conda-forge \
 		minio-server=2025.01.20.14.49.07 minio-client=2025.08.13.08.35.41
-	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
 	@$(CARGO) build --workspace --example small_packs -j $(JOBS)
 	PLINTH_SMALL_PACKS=$(CARGO_TARGET_DIR)/debug/examples/small_packs $(PYTEST) tests/minio
 

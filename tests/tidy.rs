@@ -662,7 +662,7 @@ fn no_program_knows_the_clone_that_compiled_it() {
     let files = rust_files(&Tree::read());
     let broken = files.into_iter().filter(|file| file.source.lines.iter().any(|line| line.text.contains(compiled_in)));
     check(
-        "Clones share their programs (tests/clones.py), so a test gets its folder from `std::env::var`:",
+        "Clones share their programs (deploy/build/clones.py), so a test gets its folder from `std::env::var`:",
         broken.map(|file| file.path).collect(),
     );
 }

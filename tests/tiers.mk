@@ -21,8 +21,8 @@ SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +moni
 stages = $(PYTHON3) tests/stages.py $(CARGO_TARGET_DIR)/totals/$@ $(1)
 
 test: ## A sample of every layer in 10 minutes: Rust tests, simulator, real S3 clients, killed processes, a restore
-	@tests/debian-packages $(BUILD_PACKAGES) $(QUICK_PACKAGES)
-	@tests/check-machine $(JOBS)
+	@deploy/build/debian-packages $(BUILD_PACKAGES) $(QUICK_PACKAGES)
+	@deploy/build/check-machine $(JOBS)
 	@$(call stages,$(QUICK_STAGES))
 
 test-lints: quick-packages ## What CI runs before `make test`: clippy, the linters of scripts, and cargo-deny if its inputs have changed

@@ -15,10 +15,10 @@ PIP_INSTALL := $(VENV)/bin/pip install --quiet --disable-pip-version-check --no-
 CLIENT_TOOLS := $(CARGO_TARGET_DIR)/client-tools
 
 quick-packages:
-	@tests/debian-packages $(QUICK_PACKAGES)
+	@deploy/build/debian-packages $(QUICK_PACKAGES)
 
 test-packages:
-	@tests/debian-packages $(TEST_PACKAGES)
+	@deploy/build/debian-packages $(TEST_PACKAGES)
 
 $(VENV)/quick: | quick-packages
 	@echo "Installing pytest, boto3, the AWS CLI and DuckDB into $(VENV)"
@@ -47,30 +47,30 @@ duckdb: $(VENV)/quick ## Put DuckDB's shell beside the program of `make demo`
 		| install -D /dev/stdin $(CARGO_TARGET_DIR)/debug/duckdb
 
 client-tools: $(VENV)/ready duckdb
-	@tests/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
-	@tests/debian-unpack $(CLIENT_TOOLS)/rsyslog rsyslog rsyslog-openssl
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/proxies nginx haproxy
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/rsyslog rsyslog rsyslog-openssl
 	@$(call python-unpack,model)
 
 lance-tools: $(VENV)/ready
 	@$(call python-unpack,lance)
 
 system-tools: monitoring-tools
-	@tests/debian-packages $(SYSTEM_PACKAGES)
-	@tests/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
-	@tests/debian-unpack $(CLIENT_TOOLS)/xfs xfsprogs
-	@tests/debian-unpack $(CLIENT_TOOLS)/brokers nats-server rabbitmq-server
-	@tests/debian-unpack $(CLIENT_TOOLS)/postgresql postgresql pgbackrest
+	@deploy/build/debian-packages $(SYSTEM_PACKAGES)
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/registry docker-registry
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/xfs xfsprogs
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/brokers nats-server rabbitmq-server
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/postgresql postgresql pgbackrest
 
 monitoring-tools: $(VENV)/ready
-	@tests/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/prometheus prometheus prometheus-alertmanager
 
 # dbconfig-no-thanks keeps Glewlwyd from pulling in a database client.
 console-tools: monitoring-tools
-	@tests/debian-unpack $(CLIENT_TOOLS)/chromium chromium-headless-shell fonts-dejavu-core
-	@tests/debian-unpack $(CLIENT_TOOLS)/slapd slapd
-	@tests/debian-unpack $(CLIENT_TOOLS)/glewlwyd glewlwyd dbconfig-no-thanks
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/chromium chromium-headless-shell fonts-dejavu-core
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/slapd slapd
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/glewlwyd glewlwyd dbconfig-no-thanks
 	@# For the Node.js that Playwright brings.
-	@tests/debian-packages libatomic1
+	@deploy/build/debian-packages libatomic1
 	@$(call python-unpack,browser)
 
 # Installs the packages of $(1)/package-lock.json into the folder $(2), unless they are there. npm checks the version of Node.js.
@@ -88,8 +88,8 @@ script-linters:
 	@$(call npm-unpack,tests/console/lint,$(SCRIPT_LINTERS))
 
 warehouse-tools: client-tools
-	@tests/debian-packages default-jdk-headless
-	@tests/debian-unpack $(CLIENT_TOOLS)/libs3 libs3-2
+	@deploy/build/debian-packages default-jdk-headless
+	@deploy/build/debian-unpack $(CLIENT_TOOLS)/libs3 libs3-2
 	@$(call python-unpack,sdks)
 	@$(call npm-unpack,tests/s3/javascript,$(CLIENT_TOOLS)/javascript)
 	@$(call python-unpack,engines)

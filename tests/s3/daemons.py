@@ -17,7 +17,7 @@ STOP_SECONDS_MAX = 20
 
 
 def debian_files(tools, group, pattern):
-    """The folder that has a file like `pattern`: the one that tests/debian-unpack made for `group`, else the system's."""
+    """The folder that has a file like `pattern`: the one that deploy/build/debian-unpack made for `group`, else the system's."""
     for root in (pathlib.Path(tools or "/") / group / "files", pathlib.Path("/")):
         if any(root.glob(pattern)):
             return root

@@ -1,4 +1,4 @@
-"""Clones that share a build folder (tests/clones.py), with real cargo and git on a workspace of two small crates."""
+"""Clones that share a build folder (deploy/build/clones.py), with real cargo and git on a workspace of two small crates."""
 
 import json
 import os
@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-CLONES = pathlib.Path(__file__).parents[1] / "clones.py"
+CLONES = pathlib.Path(__file__).parents[2] / "deploy/build/clones.py"
 PACKAGE = '[package]\nname = "{}"\nversion = "0.1.0"\nedition = "2024"\n'
 WORD = "word/src/lib.rs"
 FILES = {
@@ -19,7 +19,7 @@ FILES = {
     "say/Cargo.toml": PACKAGE.format("plinth-say") + '[dependencies]\nplinth-word = { path = "../word" }\n',
     "say/src/main.rs": 'fn main() { print!("{} {}", plinth_word::WORD, include_str!("../../page.md")); }\n',
     "page.md": "page",
-    "tests/rustc": "wrapper",
+    "deploy/build/rustc": "wrapper",
 }
 BOTH = {"plinth_word", "plinth-say"}
 
@@ -97,7 +97,7 @@ def test_an_edit_that_is_taken_back_is_compiled_again(first):
 
 
 def test_another_compiler_wrapper_compiles_everything(first, tmp_path):
-    assert Clone(tmp_path / "second", **{"tests/rustc": "another"}).make() == ("one page", BOTH)
+    assert Clone(tmp_path / "second", **{"deploy/build/rustc": "another"}).make() == ("one page", BOTH)
 
 
 def test_plain_cargo_in_the_last_clone_leaves_the_shared_folder(first, tmp_path):

@@ -49,13 +49,13 @@ class System:
         return subprocess.run(words, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
     def make(self, target):
-        library = pathlib.Path(self.run("tests/rocksdb-library", "where").stdout.strip())
+        library = pathlib.Path(self.run("deploy/build/rocksdb-library", "where").stdout.strip())
         self.write(library / "librocksdb.a", "")
         # `this-clone` would write this build folder into the clone's settings.
         return self.run("make", "--silent", "--assume-old=this-clone", target)
 
     def check(self, jobs=2):
-        return self.run("tests/check-machine", str(jobs), self.folder)
+        return self.run("deploy/build/check-machine", str(jobs), self.folder)
 
 
 @pytest.fixture
@@ -97,12 +97,12 @@ def test_a_python_of_another_version_counts_as_missing(system):
 
 def test_every_package_of_the_demo_and_the_quick_tests_is_looked_for(system):
     lists = re.findall(r"(?m)^(?:BUILD|QUICK)_PACKAGES := (.*)", (ROOT / "Makefile").read_text() + (ROOT / "tests/tools.mk").read_text())
-    done = system.run("tests/debian-packages", *" ".join(lists).split())
+    done = system.run("deploy/build/debian-packages", *" ".join(lists).split())
     assert len(lists) == 2 and (done.returncode, done.stderr) == (0, "")
 
 
 def test_the_packages_of_longer_tiers_are_named_and_stop_nothing(system):
-    for words in (["tests/debian-packages", "restic"], ["tests/debian-unpack", system.folder / "tools", "restic"]):
+    for words in (["deploy/build/debian-packages", "restic"], ["deploy/build/debian-unpack", system.folder / "tools", "restic"]):
         done = system.run(*words)
         assert done.returncode == 0 and "restic" in done.stderr
 

@@ -23,8 +23,8 @@ LIST_NAME = "sources.json"
 # Cargo's lists of what each of our libraries and programs was compiled from. Without its list, cargo compiles it again.
 INPUT_LISTS = ("*/build/plinth*/*/fingerprint/dep-*", "*/*/build/plinth*/*/fingerprint/dep-*")
 # Cargo does not notice a change of its compiler wrapper.
-WRAPPER = "tests/rustc"
-# What tests/cargo-settings writes.
+WRAPPER = "deploy/build/rustc"
+# What deploy/build/cargo-settings writes.
 SETTINGS = ".cargo/local.toml"
 
 
