@@ -72,7 +72,7 @@ packaging-tools: $(VENV)/ready $(PACKAGING)/venv/ready $(CARGO_DEB)
 	@deploy/build/debian-unpack $(CLIENT_TOOLS)/systemd systemd
 	@deploy/build/debian-packages dpkg-dev lintian rpm rpmlint
 
-$(PACKAGING)/venv/ready: tests/requirements-packaging.txt | test-packages
+$(PACKAGING)/venv/ready: tests/requirements/packaging.txt | test-packages
 	@echo "Installing Ansible and linters into $(@D)"
 	@$(PYTHON3) -m venv --clear $(@D)
 	@$(@D)/bin/pip install --quiet --disable-pip-version-check --no-deps --require-hashes --requirement $<

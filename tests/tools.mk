@@ -8,7 +8,7 @@ SYSTEM_PACKAGES := fuse3 s3fs skopeo sqlite3 strace
 PYTHON3 = $(shell python3.11 -c '' 2>/dev/null && echo python3.11 || echo python3)
 
 # One virtual environment for each content of the two lists: a changed pin makes a new one.
-VENV := $(CARGO_TARGET_DIR)/python-$(shell cat tests/requirements-quick.txt tests/requirements.txt | sha256sum | cut -c1-12)
+VENV := $(CARGO_TARGET_DIR)/python-$(shell cat tests/requirements/quick.txt tests/requirements/clients.txt | sha256sum | cut -c1-12)
 PYTHON := $(VENV)/bin/python
 PIP_INSTALL := $(VENV)/bin/pip install --quiet --disable-pip-version-check --no-deps --require-hashes
 # Other people's servers, engines and models that tests use, each in a folder of its own. Nothing of it is installed.
@@ -23,19 +23,19 @@ test-packages:
 $(VENV)/quick: | quick-packages
 	@echo "Installing pytest, boto3, the AWS CLI and DuckDB into $(VENV)"
 	@$(PYTHON3) -m venv --clear $(VENV)
-	@$(PIP_INSTALL) --requirement tests/requirements-quick.txt
+	@$(PIP_INSTALL) --requirement tests/requirements/quick.txt
 	@touch $@
 
 $(VENV)/ready: $(VENV)/quick | test-packages
 	@echo "Installing the linters and the other S3 clients into $(VENV)"
-	@$(PIP_INSTALL) --requirement tests/requirements.txt
+	@$(PIP_INSTALL) --requirement tests/requirements/clients.txt
 	@touch $@
 
 # Puts the packages of tests/requirements-NAME.txt into a folder, unless they are there.
-python-unpack = cmp --quiet tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt || { \
-	echo "Unpacking tests/requirements-$(1).txt into $(CLIENT_TOOLS)/$(1)" && rm -rf $(CLIENT_TOOLS)/$(1) \
-	&& $(PIP_INSTALL) --no-compile --use-pep517 --target $(CLIENT_TOOLS)/$(1) --requirement tests/requirements-$(1).txt \
-	&& cp tests/requirements-$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt; }
+python-unpack = cmp --quiet tests/requirements/$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt || { \
+	echo "Unpacking tests/requirements/$(1).txt into $(CLIENT_TOOLS)/$(1)" && rm -rf $(CLIENT_TOOLS)/$(1) \
+	&& $(PIP_INSTALL) --no-compile --use-pep517 --target $(CLIENT_TOOLS)/$(1) --requirement tests/requirements/$(1).txt \
+	&& cp tests/requirements/$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt; }
 
 DUCKDB := $(CLIENT_TOOLS)/duckdb
 
@@ -94,7 +94,7 @@ warehouse-tools: client-tools
 	@$(call npm-unpack,tests/s3/javascript,$(CLIENT_TOOLS)/javascript)
 	@$(call python-unpack,engines)
 	@[ -f $(CLIENT_TOOLS)/pyiceberg/pyiceberg-0.12.0.tar.gz ] || $(VENV)/bin/pip download --quiet --disable-pip-version-check --no-deps \
-		--require-hashes --dest $(CLIENT_TOOLS)/pyiceberg --requirement tests/requirements-pyiceberg.txt
+		--require-hashes --dest $(CLIENT_TOOLS)/pyiceberg --requirement tests/requirements/pyiceberg.txt
 	@# Trino's server is in conda-forge only. Without it, its test is skipped.
 	@if [ ! -d $(CLIENT_TOOLS)/trino/opt ] && command -v micromamba >/dev/null; then \
 		micromamba create --quiet --yes --no-deps --prefix $(CLIENT_TOOLS)/trino --channel conda-forge trino-server=434; fi

@@ -39,7 +39,7 @@ pub struct ComparisonOptions {
     /// Another build of Plinth, which is measured instead of the peers.
     #[arg(long, value_name = "PROGRAM")]
     compare: Option<PathBuf>,
-    /// A Python with boto3, duckdb, duckdb-extension-httpfs and tests/requirements-bench.txt. Without it, their rows are left out.
+    /// A Python with boto3, duckdb, duckdb-extension-httpfs and tests/requirements/bench.txt. Without it, their rows are left out.
     #[arg(long)]
     python: Option<PathBuf>,
     /// Measures only the row of this name; repeatable. Without "first" or "repeated", a name stands for both rows.

@@ -18,7 +18,7 @@ URL = f"s3://{BUCKET}/t.lance"
 def lance(request, monkeypatch):
     folder = pathlib.Path(request.config.getoption("tools") or "", "lance")
     if not (folder / "lance").exists():
-        pytest.skip("tests/requirements-lance.txt: not unpacked; `make faults` does that")
+        pytest.skip("tests/requirements/lance.txt: not unpacked; `make faults` does that")
     monkeypatch.syspath_prepend(folder)
     import lance
 

@@ -114,7 +114,7 @@ def unclassified(model, matrix):
 
 
 class TestServiceModel(ClientTest):
-    client = "botocore " + re.search(r"botocore==(\S+)", (TESTS / "requirements-model.txt").read_text())[1] + ", service model"
+    client = "botocore " + re.search(r"botocore==(\S+)", (TESTS / "requirements/model.txt").read_text())[1] + ", service model"
 
     @pytest.fixture
     def matrix(self):
@@ -124,7 +124,7 @@ class TestServiceModel(ClientTest):
     def model(self):
         path = pathlib.Path(self.tools or "", "model/botocore/data/s3/2006-03-01/service-2.json.gz")
         if not path.exists():
-            pytest.skip("tests/requirements-model.txt: not unpacked; `make clients` does that")
+            pytest.skip("tests/requirements/model.txt: not unpacked; `make clients` does that")
         return json.loads(gzip.decompress(path.read_bytes()))
 
     def test_the_matrix_classifies_every_member_of_every_request(self, model, matrix):
