@@ -75,7 +75,7 @@ build-packages: this-clone
 	@deploy/build/debian-packages $(BUILD_PACKAGES)
 	@CXX=clang++ JOBS=$(JOBS) deploy/build/rocksdb-library build
 
-include tests/tools.mk tests/tiers.mk tests/lints.mk tests/suites.mk crates/sim/sim.mk chaos/chaos.mk bench/bench.mk deploy/deploy.mk
+include tests/tiers/tools.mk tests/tiers/tiers.mk tests/tiers/lints.mk tests/tiers/suites.mk crates/sim/sim.mk chaos/chaos.mk bench/bench.mk deploy/deploy.mk
 
 # A target with a plain name is a command, also where a folder has that name.
 .PHONY: $(shell sed -nE 's/^([a-z0-9-]+):.*/\1/p' $(MAKEFILE_LIST))

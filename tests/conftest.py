@@ -118,7 +118,7 @@ def pytest_make_collect_report(collector):
 
 def refuse_unlisted_skip(report, config):
     if report.skipped and not skips.is_listed(report.nodeid, reason_of(report), bool(config.getoption("endpoint"))):
-        report.longrepr, report.outcome = f"skipped, which tests/skips.py does not allow: {reason_of(report)}", "failed"
+        report.longrepr, report.outcome = f"skipped, which tests/tiers/skips.py does not allow: {reason_of(report)}", "failed"
     return report
 
 

@@ -71,9 +71,9 @@ def test_the_demo_starts_without_dpkg_python_or_git(system):
 
 
 def test_the_tests_start_without_dpkg_and_prefer_python_3_11(system):
-    assert system.make("test").stdout.startswith("python3 tests/stages.py")
+    assert system.make("test").stdout.startswith("python3 tests/tiers/stages.py")
     system.stub("python3.11", '[ "$1" = -c ] || echo python3.11 "$@"')
-    assert system.make("test").stdout.startswith("python3.11 tests/stages.py")
+    assert system.make("test").stdout.startswith("python3.11 tests/tiers/stages.py")
 
 
 @pytest.mark.parametrize(("target", "absent", "dnf", "pacman"), [
@@ -96,7 +96,7 @@ def test_a_python_of_another_version_counts_as_missing(system):
 
 
 def test_every_package_of_the_demo_and_the_quick_tests_is_looked_for(system):
-    lists = re.findall(r"(?m)^(?:BUILD|QUICK)_PACKAGES := (.*)", (ROOT / "Makefile").read_text() + (ROOT / "tests/tools.mk").read_text())
+    lists = re.findall(r"(?m)^(?:BUILD|QUICK)_PACKAGES := (.*)", (ROOT / "Makefile").read_text() + (ROOT / "tests/tiers/tools.mk").read_text())
     done = system.run("deploy/build/debian-packages", *" ".join(lists).split())
     assert len(lists) == 2 and (done.returncode, done.stderr) == (0, "")
 

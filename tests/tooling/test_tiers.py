@@ -31,7 +31,7 @@ def stages(tmp_path):
     (tmp_path / "Makefile").write_text(MAKEFILE)
 
     def run(line):
-        words = [sys.executable, TESTS / "stages.py", tmp_path / "totals", *line.split()]
+        words = [sys.executable, TESTS / "tiers/stages.py", tmp_path / "totals", *line.split()]
         return subprocess.run(words, cwd=tmp_path, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, timeout=120)
 
     return run
@@ -60,7 +60,7 @@ def test_a_stage_that_ran_no_test_fails_its_tier(stages):
 
 def test_an_injected_fault_that_nothing_caught_fails_ci(tmp_path):
     (tmp_path / "unit.caught").write_text("".join(f"{fault}\tsuite\t1\ttext\n" for fault in caught.all_faults() - {"SkipSync"}))
-    done = subprocess.run([sys.executable, TESTS / "caught.py", tmp_path], capture_output=True, text=True)
+    done = subprocess.run([sys.executable, TESTS / "tiers/caught.py", tmp_path], capture_output=True, text=True)
     assert done.returncode == 1 and re.findall(r"no test has caught (\w+)", done.stdout) == ["SkipSync"]
 
 

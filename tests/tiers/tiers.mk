@@ -1,4 +1,4 @@
-# The tiers of tests, as lists of stages. tests/tiers.toml says which tests the quicker tiers sample.
+# The tiers of tests, as lists of stages. tests/tiers/tiers.toml says which tests the quicker tiers sample.
 
 ##@ Tiers of tests
 
@@ -7,7 +7,7 @@ TOTALS ?= $(CARGO_TARGET_DIR)/totals/stages
 CAUGHT = $(TOTALS)/$@.caught
 
 # Each stage is a target, with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus
-# runs beside the one before it (tests/stages.py).
+# runs beside the one before it (tests/tiers/stages.py).
 QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.1 ++interfaces test-programs= unit-quick=6 \
 	clients-quick=2.5 ++faults-quick +sim-quick
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
@@ -18,7 +18,7 @@ SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +moni
 	faults-system=1.5 ++unit-root system-alone=3.5 vault=1.5 chaos=7
 
 # Runs stages with the options and stages $(1). Each tier has its own counts.
-stages = $(PYTHON3) tests/stages.py $(CARGO_TARGET_DIR)/totals/$@ $(1)
+stages = $(PYTHON3) tests/tiers/stages.py $(CARGO_TARGET_DIR)/totals/$@ $(1)
 
 test: ## A sample of every layer in 10 minutes: Rust tests, simulator, real S3 clients, killed processes, a restore
 	@deploy/build/debian-packages $(BUILD_PACKAGES) $(QUICK_PACKAGES)
@@ -56,10 +56,10 @@ ci-tools: build test-programs client-tools chaos-packages
 system-programs: test-programs rust-clients client-tools system-tools console-tools packaging-tools chaos-packages
 
 unit-quick: build-packages quick-packages
-	export PLINTH_DIVISOR=5 NEXTEST_PROFILE=quick; $(call rust-tests,$$($(PYTHON3) tests/tiers.py quick))
+	export PLINTH_DIVISOR=5 NEXTEST_PROFILE=quick; $(call rust-tests,$$($(PYTHON3) tests/tiers/tiers.py quick))
 
 unit-ci: build-packages quick-packages
-	$(call rust-tests,$$($(PYTHON3) tests/tiers.py ci))
+	$(call rust-tests,$$($(PYTHON3) tests/tiers/tiers.py ci))
 
 clients-quick: quick-tools
 	$(call clients-with,not system and not alone) --tier=quick
@@ -94,7 +94,7 @@ chaos-ci: programs chaos-packages
 
 # Fails unless the last runs of the two quicker tiers have together caught every injected fault.
 caught:
-	@$(PYTHON3) tests/caught.py $(CARGO_TARGET_DIR)/totals/test $(CARGO_TARGET_DIR)/totals/test-ci
+	@$(PYTHON3) tests/tiers/caught.py $(CARGO_TARGET_DIR)/totals/test $(CARGO_TARGET_DIR)/totals/test-ci
 
 # Each stage's record of the commands that its last run has carried out.
 RAN := $(CARGO_TARGET_DIR)/totals/commands
@@ -102,7 +102,7 @@ STAGES_WITH_COMMANDS := interfaces clients-shared clients-alone clients-system f
 	console monitoring-scrape packaging minio vault $(if $(filter 0,$(shell id -u)),luks)
 
 commands: $(STAGES_WITH_COMMANDS:%=$(RAN)/%.jsonl) ## Fail unless the full tier has carried out every command of the program; runs the stages that never ran
-	@$(PYTHON3) tests/ran.py $(TESTED) $^
+	@$(PYTHON3) tests/tiers/ran.py $(TESTED) $^
 
 $(RAN)/%.jsonl:
 	@$(MAKE) --no-print-directory $*

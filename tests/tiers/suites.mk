@@ -5,7 +5,7 @@
 # cargo-nextest runs the tests of all crates side by side, and ends one that hangs. Many tests wait, so two more run than there
 # are processors.
 RUST_THREADS = $$(($(JOBS) + 2))
-NEXTEST = $(CARGO) nextest run --config-file tests/nextest.toml --build-jobs $(JOBS) --test-threads $(RUST_THREADS)
+NEXTEST = $(CARGO) nextest run --config-file tests/tiers/nextest.toml --build-jobs $(JOBS) --test-threads $(RUST_THREADS)
 CARGO_TEST = RUST_TEST_THREADS=$(RUST_THREADS) $(CARGO) test --no-fail-fast --quiet -j $(JOBS)
 RUST_TESTS = $(if $(shell command -v cargo-nextest),$(NEXTEST),$(CARGO_TEST)) --workspace --tests
 # Runs the Rust tests that the harness's arguments $(1) choose.

@@ -4,7 +4,7 @@ import pathlib
 import re
 import sys
 
-FAULTS = pathlib.Path(__file__).parents[1] / "crates/env/src/fault_injection.rs"
+FAULTS = pathlib.Path(__file__).parents[2] / "crates/env/src/fault_injection.rs"
 
 
 def all_faults() -> set[str]:
