@@ -1,4 +1,4 @@
-"""`plinth upgrade` from this program to a copy of it. From an earlier version: tests/faults/test_upgrade.py."""
+"""`plinth upgrade` from this program to a copy of it. From an earlier version: tests/faults/whole/test_upgrade.py."""
 
 import concurrent.futures
 import contextlib

@@ -101,7 +101,7 @@ splitting: programs client-tools rust-clients ## The S3 clients and the kill tes
 	set -o pipefail; printf 'tests/s3/test_%s.py\n' $(SPLITTING) \
 		| xargs -n 1 -P 3 $(PYTEST) --rust-clients=$(RUST_CLIENTS) --split-every=2 -m 'not system and not alone and not warehouse' \
 		| $(call splits-at-least,50)
-	set -o pipefail; $(PYTEST) --split-every=2 tests/faults/test_kill.py | $(call splits-at-least,4)
+	set -o pipefail; $(PYTEST) --split-every=2 tests/faults/whole/test_kill.py | $(call splits-at-least,4)
 
 interfaces: programs $(VENV)/quick ## Released commands, settings, metrics and JSON fields are still there (PLINTH_BLESS=1 lists new ones)
 	$(PYTEST) tests/interfaces

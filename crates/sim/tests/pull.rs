@@ -280,7 +280,7 @@ async fn full_backup_again_moves_a_hundredth_of_objects_of_4_kib() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_backup_again_moves_a_hundredth_of_objects_of_mixed_sizes() {
-    // The sizes of `tests/faults/test_point_in_time.py`.
+    // The sizes of `tests/faults/backup/test_point_in_time.py`.
     let size_of = |number| match number * 7 % 1000 {
         0..2 => 0,
         2..302 => 100,

@@ -147,7 +147,7 @@ fn pages_of_one_item_add_up_to_the_whole_list() {
         let Value::Record(fields) = answer else { panic!("{answer:?}") };
         fields.iter().flat_map(|(_, field)| field.items()).map(|item| format!("{item:?}")).collect()
     };
-    // The gateway makes the pages of audit records: tests/faults/test_evidence.py has those.
+    // The gateway makes the pages of audit records: tests/faults/security/test_evidence.py has those.
     for operation in
         OPERATIONS.iter().filter(|it| it.parameters().contains(&"Marker") && it.name() != "LookupAuditRecords")
     {

@@ -16,7 +16,7 @@ from manual import topic
 from polling import let_pass, until
 from ports import free_ports
 
-PAGES = pathlib.Path(__file__).parents[2] / "docs" / "operations"
+PAGES = pathlib.Path(__file__).parents[3] / "docs" / "operations"
 MACHINES = [loopback.other(number) for number in range(51, 58)]
 RACKS = ["rack1", "rack1", "rack2", "rack2", "rack3", "rack3"]
 BUCKET = "topology"

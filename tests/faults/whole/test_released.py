@@ -443,7 +443,7 @@ class TestReleased:
         for name in archives.names():
             with tarfile.open(archives.FOLDER / f"{name}.tar.xz") as archive:
                 assert not [file for file in archive.getnames() if file.endswith((".key", ".token", archives.CREDENTIALS))]
-        crate = pathlib.Path(__file__).parents[2] / "crates/plinth"
+        crate = pathlib.Path(__file__).parents[3] / "crates/plinth"
         assets = tomllib.loads((crate / "Cargo.toml").read_text())["package"]["metadata"]["deb"]["assets"]
         packaged = [file.resolve() for source, *_ in assets for file in crate.glob(source)]
         assert packaged and not [file for file in packaged if file.is_relative_to(archives.FOLDER.resolve())]

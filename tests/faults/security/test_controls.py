@@ -22,7 +22,7 @@ from siem import Siem
 from test_evidence import restart, spool_of
 from test_kms import seeing_swap, write_secret
 
-CATALOGUE = tomllib.loads((pathlib.Path(__file__).parents[2] / "crates/admin/src/security/compliance/controls.toml").read_text())
+CATALOGUE = tomllib.loads((pathlib.Path(__file__).parents[3] / "crates/admin/src/security/compliance/controls.toml").read_text())
 # By the test that breaks them.
 PEOPLE, NODES, REQUESTS, AGES = "C01 C02 C03 C05 C08 C15 C45", "C07 C24 C29 C34 C41 C43", "C09 C10 C11 C17 C28 C47 C51", "C12 C21"
 # test_profile_demands.py breaks these.

@@ -35,7 +35,7 @@ from siem import Siem
 from test_kms import SoftHsm, configured, small_cluster
 from test_tables import append, column, package, store_options
 
-MANUAL = pathlib.Path(__file__).parents[2] / "docs" / "operations" / "standby.md"
+MANUAL = pathlib.Path(__file__).parents[3] / "docs" / "operations" / "standby.md"
 # The promises.
 PAIRING_COMMANDS_MAX = 6
 REVOCATION_SECONDS_MAX = 30

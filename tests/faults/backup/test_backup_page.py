@@ -11,7 +11,7 @@ import time
 import wire
 from backups import Domain, time_text
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/operations/backup.md"
+PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/operations/backup.md"
 TIME_OF_THE_PAGE = "2031-05-04T09:30:00Z"
 COMMAND_SECONDS_MAX = 120
 

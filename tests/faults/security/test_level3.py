@@ -22,7 +22,7 @@ from ports import free_ports
 from siem import Siem
 from test_kms import SoftHsm, configured
 
-PAGE = (pathlib.Path(__file__).parents[2] / "docs/operations/level-3.md").read_text()
+PAGE = (pathlib.Path(__file__).parents[3] / "docs/operations/level-3.md").read_text()
 COMMANDS = re.findall(r"(?m)^(\w+)\$ plinth (.*)$", PAGE)
 COMMANDS_MAX = 40
 PEOPLE = ["an", "binh", "long", "mai"]

@@ -14,7 +14,7 @@ from cluster import Node
 from polling import until, watch
 from test_topology import BUCKET, SETTINGS, Racks, make_disks
 
-PAGE = pathlib.Path(__file__).parents[2] / "docs" / "operations" / "racks.md"
+PAGE = pathlib.Path(__file__).parents[3] / "docs" / "operations" / "racks.md"
 RACK1 = ["m1", "s1", "s2"]
 RACK1_DISKS = ["s1/d0", "s1/d1", "s2/d0", "s2/d1"]
 COMMANDS_MAX = 8

@@ -75,7 +75,7 @@ class TestFlood(FaultTest):
         """Returns the ratios for PUT and GET, and the flood's answers in a second."""
         until(lambda: self.cluster.node("g1").metric("plinth_s3_in_flight_requests") == [0], "the last flood has ended")
         quiet = sample(light, SAMPLE_SECONDS)
-        words = [pathlib.Path(__file__).with_name("flood.py"), busy.host, method, busy.presigned(method, path, 600), size, connections]
+        words = [pathlib.Path(__file__).parents[1] / "flood.py", busy.host, method, busy.presigned(method, path, 600), size, connections]
         with subprocess.Popen([sys.executable, *map(str, words)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as flood:
             until(lambda: answers(flood), "the flood has begun")
             sample(light, SETTLE_SECONDS)

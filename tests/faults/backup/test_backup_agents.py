@@ -10,7 +10,7 @@ from polling import let_pass, until
 from test_backup_page import follow, started
 from test_heal import codes
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/operations/backup-agents.md"
+PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs/operations/backup-agents.md"
 FIRST_AGENT = [
     "plinth backup grant vault --out vault-grant",
     "plinth backup init --settings vault/backup.toml --folder backups --source vault-grant/profile.toml",
