@@ -12,7 +12,8 @@ import sys
 import tempfile
 import time
 
-sys.path[1:1] = [str(pathlib.Path(__file__).parents[1] / folder) for folder in [".", "s3", "faults"]]
+TESTS = pathlib.Path(__file__).parents[1]
+sys.path[1:1] = [str(folder) for folder in [TESTS, TESTS / "tiers", TESTS / "s3", TESTS / "faults", *TESTS.glob("faults/*/")]]
 
 import agents  # noqa: E402
 import archives  # noqa: E402

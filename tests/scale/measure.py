@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable
 
 TESTS = pathlib.Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(TESTS / "s3"), str(TESTS / "faults"), str(TESTS)]
+sys.path[:0] = [str(TESTS / "s3"), str(TESTS / "faults"), str(TESTS / "tiers"), str(TESTS)]
 
 import wire  # noqa: E402
 from backups import Domain  # noqa: E402

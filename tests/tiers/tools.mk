@@ -31,7 +31,7 @@ $(VENV)/ready: $(VENV)/quick | test-packages
 	@$(PIP_INSTALL) --requirement tests/requirements/clients.txt
 	@touch $@
 
-# Puts the packages of tests/requirements-NAME.txt into a folder, unless they are there.
+# Puts the packages of tests/requirements/NAME.txt into a folder, unless they are there.
 python-unpack = cmp --quiet tests/requirements/$(1).txt $(CLIENT_TOOLS)/$(1)/requirements.txt || { \
 	echo "Unpacking tests/requirements/$(1).txt into $(CLIENT_TOOLS)/$(1)" && rm -rf $(CLIENT_TOOLS)/$(1) \
 	&& $(PIP_INSTALL) --no-compile --use-pep517 --target $(CLIENT_TOOLS)/$(1) --requirement tests/requirements/$(1).txt \
