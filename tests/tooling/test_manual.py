@@ -62,7 +62,8 @@ def test_a_missing_section_is_noticed(installed):
 
 
 def test_every_link_that_the_program_prints_leads_to_its_section():
-    files = [*ROOT.glob("crates/*/src/**/*.rs"), ROOT / "crates/admin/src/explain/codes.toml", ROOT / "deploy/monitoring/prometheus-rules.yml"]
+    files = [ROOT / "crates/admin/src/explain/codes.toml", ROOT / "deploy/monitoring/prometheus-rules.yml"]
+    files += ROOT.glob("crates/*/src/**/*.rs")
     printed = {link for file in files for link in re.findall(r"(?<![/\w])docs/[\w/-]+\.md(?:#[\w-]+)?", file.read_text())}
     assert len(printed) > 100
     assert [link for link in sorted(printed) if not links.leads_somewhere(ROOT, ROOT / "README.md", link)] == []

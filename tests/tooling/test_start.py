@@ -96,7 +96,8 @@ def test_a_python_of_another_version_counts_as_missing(system):
 
 
 def test_every_package_of_the_demo_and_the_quick_tests_is_looked_for(system):
-    lists = re.findall(r"(?m)^(?:BUILD|QUICK)_PACKAGES := (.*)", (ROOT / "Makefile").read_text() + (ROOT / "tests/tiers/tools.mk").read_text())
+    makefiles = (ROOT / "Makefile").read_text() + (ROOT / "tests/tiers/tools.mk").read_text()
+    lists = re.findall(r"(?m)^(?:BUILD|QUICK)_PACKAGES := (.*)", makefiles)
     done = system.run("deploy/build/debian-packages", *" ".join(lists).split())
     assert len(lists) == 2 and (done.returncode, done.stderr) == (0, "")
 
