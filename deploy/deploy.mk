@@ -47,7 +47,7 @@ packaging: $(UNDER_TEST) packaging-tools ## Lint deploy/ and the package (PLINTH
 		tests/deploy/test_installing.py$(if $(PLINTH_FULL), tests/deploy/test_playbooks_with_roles.py,::TestPackage)
 
 container: $(UNDER_TEST) $(VENV)/ready $(CARGO_DEB) ## As root: build the container image with podman, and run the self-test in it
-	@deploy/build/debian-packages debootstrap podman buildah crun
+	@deploy/build/debian-packages dpkg-dev debootstrap podman buildah crun
 	@$(call pack,$(or $(PROGRAM),$(TESTED)),$(PACKAGING)/debian,--fast --compress-type gz)
 	PLINTH_PACKAGING=$(PACKAGING) $(PYTEST_OF_PROGRAM) tests/deploy/test_container.py
 
