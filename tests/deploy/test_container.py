@@ -13,6 +13,9 @@ CONTAINER = pathlib.Path(__file__).parents[2] / "deploy/container"
 PACKAGING = pathlib.Path(os.environ.get("PLINTH_PACKAGING", ""))
 DEFAULT_PROFILE = pathlib.Path("/usr/share/containers/seccomp.json")
 BASE = "localhost/debian:12"
+# Debian 12's crun does not support both versions of cgroups at once, so podman gets a mount namespace that shows only version 1.
+HYBRID = pathlib.Path("/sys/fs/cgroup/unified")
+ONE_VERSION = ["unshare", "--mount", "sh", "-c", f'umount {HYBRID} && exec "$@"', "sh"] if HYBRID.is_mount() else []
 SELF_TEST = ["demo", "--exit-after-selftest"]
 
 
@@ -35,7 +38,7 @@ def podman(tmp_path_factory):
     store = ["--root", folder / "store", "--runroot", folder / "run", "--tmpdir", folder / "tmp", "--storage-driver=vfs"]
 
     def podman(*words, **options):
-        return run("podman", *store, "--cgroup-manager=cgroupfs", "--events-backend=none", *words, **options)
+        return run(*ONE_VERSION, "podman", *store, "--cgroup-manager=cgroupfs", "--events-backend=none", *words, **options)
 
     (package,) = PACKAGING.glob("debian/*.deb")
     (folder / "context").mkdir()
@@ -50,7 +53,9 @@ def podman(tmp_path_factory):
 def in_container(podman, profile, *words, options=(), code=0):
     """Runs the image as the manual says, without a network."""
     confined = ["--read-only", "--cap-drop=all", "--security-opt=no-new-privileges", f"--security-opt=seccomp={profile}"]
-    return podman("run", "--rm", "--pull=never", "--cgroups=disabled", "--network=none", *confined, *options, "plinth", *words, code=code)
+    # By default podman raises the resource limits, which not every machine allows.
+    modest = ["--pull=never", "--cgroups=disabled", "--network=none", "--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096"]
+    return podman("run", "--rm", *modest, *confined, *options, "plinth", *words, code=code)
 
 
 @pytest.fixture
