@@ -104,7 +104,8 @@ class TestHarness:
         (tmp_path / "s3/test_ipv6.py").write_text(SAMPLES)
         for name in ("conftest.py", "pytest.ini"):
             shutil.copy(TESTS / name, tmp_path)
-        words = ["-n", str(workers), "-o", f"pythonpath={TESTS} {TESTS / 's3'}", "--totals=totals.json", "--basetemp=temporary"]
+        folders = f"{TESTS} {TESTS / 'tiers'} {TESTS / 's3'}"
+        words = ["-n", str(workers), "-o", f"pythonpath={folders}", "--totals=totals.json", "--basetemp=temporary"]
         done = subprocess.run([sys.executable, "-m", "pytest", *words], cwd=tmp_path, capture_output=True, text=True, timeout=300)
         assert done.returncode == pytest.ExitCode.TESTS_FAILED and "a measurement" in done.stdout, done
         assert sorted(re.findall(r"FAIL test_ipv6: (.*?) \(", done.stdout)) == ["hides a 500", "unlisted"], done.stdout
@@ -155,6 +156,6 @@ def tiers_in(path):
         usual = {slow.get(name, tiers.of_rust_file(str(path))) for marks, name in tests if "#[ignore" not in marks}
         return usual | {"full" for marks, _ in tests if "needs root" in marks}
     listed = tuple(start for tests in (skips.ON_REQUEST | skips.BY_MACHINE).values() for start in tests)
-    is_collected = path.parent.name in FOLDERS_OF_TIERS and path.name.startswith("test_")
+    is_collected = any(path.is_relative_to(TESTS / folder) for folder in FOLDERS_OF_TIERS) and path.name.startswith("test_")
     runs = is_collected and any(not test.startswith(listed) for test in ids_in(path))
     return tiers.of_file(str(path.relative_to(TESTS))) if runs else set()
