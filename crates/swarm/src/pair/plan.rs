@@ -258,7 +258,8 @@ impl Author {
     /// Adds a fault of the line without a failover. The standby falls behind in one way, and its operator accepts what arrives.
     fn lag(&mut self) {
         use {Condition::*, TableWork::*};
-        let (site, table) = (self.active, self.dice.pick([0, 1]));
+        let site = self.active;
+        let table = self.dice.pick([0, 1]);
         self.steps.extend([Compact, Vacuum].map(|work| Step::Table { site, table, work }));
         self.steps.push(Step::CatchUp);
         self.lines(self.dice.pick([HoldsReplicas, HoldsReplicas, HoldsCalls, Slow]), Sound);
