@@ -182,6 +182,9 @@ impl Turn<'_> {
                         self.erase_version(entry, &mut findings).await?;
                     }
                 }
+                if !of_markers {
+                    page.iter().filter_map(|entry| self.doubt_of(entry)).for_each(|doubt| findings.note(doubt));
+                }
                 last = Some(end.row.modified);
             }
             if !findings.remnants.is_empty() {
@@ -210,6 +213,15 @@ impl Turn<'_> {
                 written.after(if is_before_failover { 0 } else { SOURCE_AHEAD_MS_MAX }) <= until
             }
         }
+    }
+
+    /// Names an object that is spared only because the sites' clocks may differ. A person must decide whether it is meant.
+    fn doubt_of(&self, VersionEntry { key, row, .. }: &VersionEntry) -> Option<Remnant> {
+        let is_doubtful = !row.marker && !self.covers(row) && Some(row.origin_time()) <= self.erasure.until;
+        let why = "this site wrote it shortly before the other site's order, or after it if the clocks differ. If the order means it, \
+            erase the key here";
+        let name = || Remnant::version_name(&self.bucket.name, key, row.version);
+        is_doubtful.then(|| Remnant::new(RemnantKind::Version, name(), why))
     }
 
     fn deletion(&self, key: &str, version: Option<VersionId>) -> (GroupId, DeleteObject) {

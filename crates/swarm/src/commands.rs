@@ -12,6 +12,7 @@ use plinth_admin::jobs::requests::*;
 use plinth_admin::keys::requests::*;
 use plinth_admin::operations::AnyOperation;
 use plinth_admin::repair::requests::*;
+use plinth_admin::replication::requests::RetryReplication;
 use plinth_admin::site::requests::*;
 use plinth_diagnostics::error::{Error, ErrorCode, Exit};
 use serde_json::Value;
@@ -98,6 +99,7 @@ commands! {
     "erasure show" => ShowErasure,
     "erasure verify" => VerifyErasure,
     "erasure confirm" => ConfirmErasure,
+    "replication retry" => RetryReplication,
     "site pair" => PairSite,
     "site unpair" => UnpairSite,
     "site status" => ShowSite,

@@ -190,16 +190,22 @@ class TestReturn:
         wanted = {"commit": [0, 1], "none": [100]}.get(change, [0])
         assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == wanted
 
-    def test_the_clean_up_of_a_log_costs_an_untouched_table_no_commit(self, begin):
+    # With two unsent commits, the return leaves a hole between the shared commit and the checkpoint.
+    @pytest.mark.parametrize("unsent", [1, 2])
+    def test_the_clean_up_of_a_log_costs_an_untouched_table_no_commit(self, begin, unsent):
         pair = begin()
         hanoi, saigon = pair.sites
         hanoi.delta().write(0)
         part(pair)
-        hanoi.delta().write(1)
+        for number in range(1, unsent + 1):
+            hanoi.delta().write(number)
         hanoi.delta().open().create_checkpoint()
-        hanoi.delete(f"delta/_delta_log/{0:020}.json")
+        for number in range(unsent):
+            hanoi.delete(f"delta/_delta_log/{number:020}.json")
         reunite(pair)
-        assert hanoi.delta().numbers() == saigon.delta().numbers() == [0, 1]
+        hanoi.delta().write(unsent + 1)
+        saigon.catch_up()
+        assert hanoi.delta().numbers() == saigon.delta().numbers() == list(range(unsent + 2))
 
     def test_a_snapshot_over_unsent_commits_stops_a_takeover_before_it_is_a_conflict(self, begin):
         pair = begin()

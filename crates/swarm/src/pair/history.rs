@@ -48,6 +48,29 @@ pub(super) struct Written {
     pub(super) body: Option<Bytes>,
     /// Whether the status has ever called the standby complete beyond the version's arrival there.
     pub(super) is_arrival_recorded: bool,
+    /// Whether its site wrote it after the last erasure of its key.
+    pub(super) follows_erasure: bool,
+}
+
+/// The answers that a site has given to one question, each with the time from which it was known. The first one is "absent".
+#[derive(Default)]
+pub(super) struct Answers(Vec<(u64, Option<String>)>);
+
+impl Answers {
+    pub(super) fn note(&mut self, answer: Option<&str>, now_ms: u64) {
+        if self.0.is_empty() {
+            self.0.push((0, None));
+        }
+        if self.0.last().is_some_and(|(_, last)| last.as_deref() != answer) {
+            self.0.push((now_ms, answer.map(String::from)));
+        }
+    }
+
+    /// Returns whether the site has answered in this way at a time or later.
+    pub(super) fn has(&self, answer: Option<&str>, since_ms: u64) -> bool {
+        let first = self.0.iter().rposition(|(from_ms, _)| *from_ms <= since_ms).unwrap_or(0);
+        self.0[first..].iter().any(|(_, given)| given.as_deref() == answer)
+    }
 }
 
 /// What is known of one site.
@@ -55,8 +78,16 @@ pub(super) struct Written {
 pub(super) struct SiteHistory {
     /// When each version or delete marker was first seen there, by its id.
     pub(super) seen_ms: BTreeMap<String, u64>,
-    /// For each key, the versions with which GETs were answered, each with the time from which that was known.
-    answers: BTreeMap<String, Vec<(u64, Option<String>)>>,
+    /// For each key, the versions with which GETs were answered.
+    answers: BTreeMap<String, Answers>,
+    /// The tags and legal holds that the tagged object has had.
+    pub(super) tagged: Answers,
+    /// Whether its clients have changed the tagged object.
+    pub(super) has_tagged: bool,
+    /// The kinds of change that its operator has accepted.
+    pub(super) accepted: BTreeSet<String>,
+    /// The ids that its clients have ever deleted.
+    pub(super) deleted_ids: BTreeSet<String>,
     /// The keys whose erasure its operator has ordered, each with the time of the last order.
     pub(super) erased: BTreeMap<String, u64>,
     /// The ids that it had when it last became a source, and that the other site has not been seen to have since. A pairing sends
@@ -73,10 +104,7 @@ pub(super) struct SiteHistory {
 
 impl SiteHistory {
     pub(super) fn note_answer(&mut self, key: &str, id: Option<&str>, now_ms: u64) {
-        let answers = self.answers.entry(key.into()).or_insert_with(|| vec![(0, None)]);
-        if answers.last().is_some_and(|(_, last)| last.as_deref() != id) {
-            answers.push((now_ms, id.map(String::from)));
-        }
+        self.answers.entry(key.into()).or_default().note(id, now_ms);
     }
 
     pub(super) fn note_listing(&mut self, listing: &Listing, now_ms: u64) {
@@ -90,9 +118,7 @@ impl SiteHistory {
 
     /// Returns whether the site has answered a key in this way at a time or later.
     pub(super) fn has_answered(&self, key: &str, id: Option<&str>, since_ms: u64) -> bool {
-        let Some(answers) = self.answers.get(key) else { return id.is_none() };
-        let first = answers.iter().rposition(|(from_ms, _)| *from_ms <= since_ms).unwrap_or(0);
-        answers[first..].iter().any(|(_, answer)| answer.as_deref() == id)
+        self.answers.get(key).map_or(id.is_none(), |answers| answers.has(id, since_ms))
     }
 }
 
@@ -105,6 +131,16 @@ pub(super) struct TableHistory {
     pub(super) writers: BTreeSet<usize>,
     /// Whether a commit was deleted since then, or a file undeleted. The manual lets such a table lose its unsent commits.
     pub(super) has_lost_commits: bool,
+    /// The commits that a clean-up of the log has deleted, each with the commit before it.
+    pub(super) trimmed: BTreeMap<u64, Option<u64>>,
+}
+
+impl TableHistory {
+    /// Returns whether a commit is the given parent, or its ancestor with only cleaned-up commits in between. Readers begin after
+    /// those, at a checkpoint.
+    pub(super) fn leads_to(&self, commit: u64, parent: Option<u64>) -> bool {
+        std::iter::successors(parent, |serial| *self.trimmed.get(serial)?).any(|serial| serial == commit)
+    }
 }
 
 /// What is known of a pair.
@@ -115,8 +151,6 @@ pub(super) struct History {
     pub(super) written: BTreeMap<String, Written>,
     /// How many writes and deletions were sent for each key, acknowledged or not.
     pub(super) writes: BTreeMap<String, u64>,
-    /// The ids that clients have deleted.
-    pub(super) deleted_ids: BTreeSet<String>,
     /// The keys that were erased, or of which a version or a delete marker was deleted by its id.
     pub(super) changed_by_id: BTreeSet<String>,
     /// The ids of the versions that have overwritten a table's file, and whose commit was acknowledged.
@@ -139,7 +173,7 @@ impl History {
 
     /// Notes a deletion by id. If the other site has failed over already, that site sends the version again.
     pub(super) fn note_deletion(&mut self, site: usize, id: &str, now_ms: u64) {
-        self.deleted_ids.insert(id.into());
+        self.sites[site].deleted_ids.insert(id.into());
         match self.sites[site].is_superseded {
             true => _ = self.sites[1 - site].offered.insert(id.into()),
             false => self.sites[site].deletions.push((id.into(), now_ms)),
@@ -162,6 +196,21 @@ impl History {
 
     pub(super) fn is_erased(&self, key: &str) -> bool {
         self.sites.iter().any(|site| site.erased.contains_key(key))
+    }
+
+    /// Returns whether somebody at a site has asked for the deletion of a version there, or has accepted that of the other site.
+    /// `has_rule` says that the first site began with a lifecycle rule.
+    pub(super) fn may_be_destroyed(&self, site: usize, id: &str, written: &Written, has_rule: bool) -> bool {
+        let key = &written.key;
+        let own = &self.sites[site];
+        let may_expire = has_rule && self.is_rewritten(key);
+        let is_gone_there = self.sites[1 - site].deleted_ids.contains(id) || self.is_erased(key) || may_expire;
+        let is_asked_for = own.deleted_ids.contains(id)
+            || own.erased.contains_key(key)
+            || own.accepted.contains("erasure") && self.is_erased(key)
+            || own.accepted.contains("removal") && is_gone_there
+            || may_expire && (site == 0 || own.accepted.contains("expiry"));
+        is_asked_for && !written.follows_erasure
     }
 
     /// Returns whether a key was written more than once, or deleted.

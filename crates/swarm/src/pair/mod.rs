@@ -4,6 +4,7 @@
 //! The steps of a run follow one another, and the product's background work goes on beside them. After each step, the oracles
 //! look at both sites as their users do.
 
+mod collisions;
 mod history;
 mod line;
 mod objects;
@@ -12,7 +13,11 @@ mod oracles;
 mod plan;
 mod run;
 mod sides;
+mod steps;
 mod tables;
+mod tagged;
+mod takeovers;
+mod whole_tables;
 
 pub use plan::{PAIR_SEEDS, PairPlan};
 pub use sides::PAIR_EVENTS;

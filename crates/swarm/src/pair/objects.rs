@@ -1,7 +1,7 @@
 //! The work of clients on plain objects.
 
-use super::plan::ObjectWork;
 use super::sides::Pair;
+use super::steps::ObjectWork;
 use crate::dice::Dice;
 
 /// The keys that are overwritten.
@@ -44,5 +44,17 @@ pub(super) async fn work(pair: &Pair, dice: &Dice, site: usize, work: ObjectWork
             pair.erase(site, &[dice.choose(&listing.keys(NEW_PREFIX))?]).await;
             Some(())
         }
+        ObjectWork::EraseAndRewrite => {
+            let key = format!("again/{}", pair.history.borrow_mut().next_serial());
+            pair.write(site, &key, content(dice)).await?;
+            tokio::time::sleep(BETWEEN_VERSIONS).await;
+            pair.erase(site, &[&key]).await;
+            pair.write(site, &key, content(dice)).await?;
+            let id = pair.list(site).await?.served(&key)?.to_owned();
+            pair.history.borrow_mut().written.get_mut(&id)?.follows_erasure = true;
+            Some(())
+        }
+        ObjectWork::Tag => pair.retag(site).await,
+        ObjectWork::ToggleHold => pair.hold(site, !pair.read_tagged(site).await?.is_held).await,
     }
 }

@@ -1,7 +1,6 @@
 //! The steps of the two sites' operators, and the accidents of their machines.
 
 use super::history::Listing;
-use super::oracles::Warning;
 use super::plan::{NAMES, TABLES};
 use super::sides::{BUCKET, Pair, Status, within};
 use crate::commands::text;
@@ -13,9 +12,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How long a step waits for something that a fault may prevent.
-const PATIENCE: Duration = Duration::from_secs(25);
+pub(super) const PATIENCE: Duration = Duration::from_secs(25);
 /// How long a site may take to start, or to accept writes after it was told to.
-const START_TIME_MAX: Duration = Duration::from_secs(60);
+pub(super) const START_TIME_MAX: Duration = Duration::from_secs(60);
 /// How long a step waits for replicas on a sound line.
 const REPLICA_TIME_MAX: Duration = Duration::from_secs(6);
 /// How long the shards may take to let go of a deleted snapshot.
@@ -92,77 +91,6 @@ impl Pair {
         within(REPLICA_TIME_MAX, async || self.list(site).await.is_none_or(has_latest)).await;
     }
 
-    /// Returns the status of a standby that is about to take the writes. Its operator first deletes its snapshots, as the gap
-    /// `conflict` advises.
-    async fn prepare_takeover(&self, site: usize) -> Option<(Status, Warning)> {
-        self.status(site).await.filter(|it| it.role() != "active")?;
-        self.delete_snapshots(site).await;
-        self.check_status(site).await;
-        let status = self.status(site).await?;
-        let is_first_copy = !self.history.borrow().sites[site].has_been_complete && status.complete_ms().is_none();
-        let warning = Warning { has_gaps: status.warns(), has_surplus: status.counted("removed") > 0, is_first_copy };
-        Some((status, warning))
-    }
-
-    /// Demands that a site which has reported its takeover accepts writes, and judges its tables at once.
-    async fn judge_takeover(&self, site: usize, warning: Warning) {
-        self.history.borrow_mut().note_takeover(site);
-        if !within(START_TIME_MAX, async || self.accepts_writes(site).await).await {
-            self.find(Oracle::WayOut, format!("{} has taken over, but accepts no writes", NAMES[site]));
-        }
-        self.check_tables(site, warning).await;
-        self.check_versions(site, false).await;
-    }
-
-    /// Gives a command again for as long as it says so.
-    async fn repeat(&self, site: usize, line: &str) -> bool {
-        for _ in 0..3 {
-            match self.sides[site].site.insist(line).await {
-                Err(error) if error.text.contains("repeat this command") => {}
-                answer => return answer.is_ok(),
-            }
-        }
-        self.find(Oracle::WayOut, format!("plinth {line} does not finish at {}", NAMES[site]));
-        false
-    }
-
-    pub(super) async fn fail_over(&self, site: usize) -> Option<()> {
-        let (status, mut warning) = self.prepare_takeover(site).await?;
-        if !self.repeat(site, "site failover").await {
-            warning.has_gaps = true;
-            self.repeat(site, "site failover --incomplete").await.then_some(())?;
-        }
-        let complete_ms = self.complete_ms(site, &status);
-        self.history.borrow_mut().note_failover(site, complete_ms);
-        self.count("failovers", 1);
-        self.count("failovers with unsent versions", u64::from(status.counted("unsent") > 0));
-        self.judge_takeover(site, warning).await;
-        Some(())
-    }
-
-    pub(super) async fn fail_back(&self, site: usize, may_leave_gaps: bool) -> Option<()> {
-        let (status, _) = self.prepare_takeover(site).await?;
-        let before = self.list(1 - site).await?;
-        let command =
-            async |options: &str| self.sides[site].site.plinth(&format!("site failback --wait 30s{options}")).await;
-        let mut warning = Warning { has_surplus: status.counted("removed") > 0, ..Warning::default() };
-        // A command that has failed may still have moved the writes.
-        let has_writes = async || self.status(site).await.is_some_and(|it| it.role() == "active");
-        if command("").await.is_err() && !has_writes().await {
-            warning.has_gaps = may_leave_gaps.then_some(true)?;
-            (command(" --leave-gaps").await.is_ok() || has_writes().await).then_some(())?;
-        }
-        let handover_ms = self.status(1 - site).await.and_then(|it| it.complete_ms());
-        self.history.borrow_mut().handover_ms = handover_ms;
-        self.count("failbacks", 1);
-        self.count("failbacks with unsent versions", u64::from(status.counted("unsent") > 0));
-        self.judge_takeover(site, warning).await;
-        if !warning.has_gaps {
-            self.check_failback(site, &before).await;
-        }
-        Some(())
-    }
-
     /// Accepts each waiting change as the status advises. With `has_checked`, the operator knows that no table uses an erased
     /// file any more.
     pub(super) async fn accept(&self, site: usize, has_checked: bool) -> Option<()> {
@@ -172,7 +100,9 @@ impl Pair {
             let used = self.used_files(site).await;
             let is_unchecked = command(&line).await;
             let is_accepted = is_unchecked || has_checked && command(&format!("{line} --allow-in-use")).await;
-            match text(change, "kind") {
+            let kind = text(change, "kind");
+            self.history.borrow_mut().sites[site].accepted.extend(is_accepted.then(|| kind.into()));
+            match kind {
                 "erasure" => {
                     self.count(if is_accepted { "accepted erasures" } else { "refused erasures" }, 1);
                     self.await_erasures(site).await;
@@ -187,14 +117,11 @@ impl Pair {
         Some(())
     }
 
-    pub(super) async fn unpair(&self, site: usize) -> Option<()> {
-        self.status(site).await?;
-        let takeover = self.prepare_takeover(site).await;
-        within(PATIENCE, async || self.status(site).await.is_none_or(|it| it.counted("conflict") == 0)).await;
-        self.count_unsent(site).await;
-        self.repeat(site, &format!("site unpair {}", NAMES[1 - site])).await.then_some(())?;
-        self.judge_takeover(site, takeover.map(|(_, warning)| warning).unwrap_or_default()).await;
-        Some(())
+    /// Queues the failed versions again, if the site is the active one.
+    pub(super) async fn retry(&self, site: usize) {
+        if self.status(site).await.is_some_and(|it| it.role() == "active") {
+            let _ = self.sides[site].site.plinth(&format!("replication retry {BUCKET}")).await;
+        }
     }
 
     /// Pairs two sites of which neither is paired.

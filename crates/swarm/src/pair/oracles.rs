@@ -1,10 +1,12 @@
-//! The oracles of two sites: the two promises of the manual's page on standby sites, whole tables, and what a return brings back.
+//! The oracles of two sites: the two promises of the manual's page on standby sites, and what a return brings back.
 
 use super::history::Listing;
 use super::objects::NEW_PREFIX;
 use super::plan::{NAMES, TABLES};
 use super::sides::{Pair, Status};
-use super::tables::{Flaw, Table};
+use super::tables::Table;
+use super::tagged::TAGGED_KEY;
+use super::takeovers::BUSY_PREFIX;
 use crate::findings::{Exemption, Oracle};
 use std::collections::BTreeSet;
 
@@ -12,121 +14,13 @@ use std::collections::BTreeSet;
 const CLOCK_SLACK_MS: u64 = 1_500;
 
 /// The kinds of gap that count keys or versions.
-const GAP_KINDS: [&str; 5] = ["unsent", "removed", "erased", "conflict", "comparing"];
-
-/// What an operator was told before a site took the writes.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Warning {
-    /// The status listed a gap of data, or called the site not ready.
-    pub(super) has_gaps: bool,
-    /// It listed the gap `removed`.
-    pub(super) has_surplus: bool,
-    /// The site's copy has not been complete since the sites were paired.
-    pub(super) is_first_copy: bool,
-}
+const GAP_KINDS: [&str; 7] = ["unsent", "removed", "erased", "conflict", "lock", "failed", "comparing"];
 
 impl Pair {
     /// Returns whether a site may have lost a version of a key without a trace: by an erasure, by its id, or by the rule.
-    fn may_have_vanished(&self, key: &str) -> bool {
+    pub(super) fn may_have_vanished(&self, key: &str) -> bool {
         let history = self.history.borrow();
         history.changed_by_id.contains(key) || self.plan.has_rule && history.is_rewritten(key)
-    }
-
-    /// Returns what is wrong with a site's tables.
-    async fn flaws(&self, site: usize) -> Vec<Flaw> {
-        let mut all = Vec::new();
-        let Some(listing) = self.list(site).await else { return all };
-        for folder in TABLES {
-            match (Table { pair: self, site, folder }).head(&listing).await {
-                Err(flaw) => all.push(flaw),
-                Ok(None) => {}
-                Ok(Some((key, commit))) => {
-                    let history = self.history.borrow();
-                    let is_missing =
-                        |file: &String| listing.served(file).is_none() && !history.excused_files.contains(file);
-                    // An overwrite that has reached the other site may have done so without its commit.
-                    let is_uncommitted = |id: &str| {
-                        history.reloaded.contains(id)
-                            && !history.sites[1 - site].seen_ms.contains_key(id)
-                            && !commit.reloaded.iter().any(|it| it == id)
-                    };
-                    for file in commit.files.iter().filter(|file| listing.served(file).is_some_and(is_uncommitted)) {
-                        let text = format!("{key} has the {file} of another commit");
-                        all.extend((!history.excused_files.contains(file)).then(|| Flaw { text, key: file.clone() }));
-                    }
-                    let missing = commit.files.into_iter().filter(is_missing);
-                    all.extend(missing.map(|file| Flaw { text: format!("{key} lacks {file}"), key: file }));
-                }
-            }
-        }
-        all
-    }
-
-    /// Demands whole tables of a site if it accepts writes. `warning` is given only just after the site has taken them.
-    pub(super) async fn check_tables(&self, site: usize, warning: Warning) {
-        // The site may have become a standby, whose tables need not be whole, while they were read.
-        if self.flaws(site).await.is_empty() || !self.accepts_writes(site).await {
-            return;
-        }
-        let flaws = self.flaws(site).await;
-        if !self.accepts_writes(site).await {
-            return;
-        }
-        for Flaw { key, text } in flaws {
-            let is_deleted = self.history.borrow().is_rewritten(&key);
-            let is_changed_by_id = self.history.borrow().changed_by_id.contains(&key);
-            // A commit that the rule has deleted without a trace can be surplus. A file that the rule has deleted is never needed.
-            let is_listed =
-                is_changed_by_id || key.ends_with(".json") && warning.has_surplus && self.may_have_vanished(&key);
-            match () {
-                () if warning.has_gaps && is_listed => self.excuse(Exemption::TakenOverWithGaps, &key),
-                () if warning.is_first_copy && is_deleted => self.excuse(Exemption::FirstCopy, &key),
-                () => self.find(Oracle::Tables, format!("{} accepts writes, but {text}", NAMES[site])),
-            }
-            self.history.borrow_mut().excused_files.insert(key);
-        }
-    }
-
-    /// Demands whole tables of a standby that could take over without a warning. Its operator may fail over at any moment.
-    pub(super) async fn check_standby_tables(&self, site: usize) {
-        let first = self.flaws(site).await;
-        let is_clear = async || {
-            let status = self.status(site).await;
-            status.is_some_and(|it| it.role() == "standby" && !it.warns() && it.counted("unsent") == 0)
-        };
-        if first.is_empty() || !is_clear().await {
-            return;
-        }
-        // A listing that spans shards can show a file from before a commit, or a commit from before a delete marker.
-        let mut flaws = self.flaws(site).await;
-        flaws.retain(|flaw| first.iter().any(|it| it.text == flaw.text));
-        if let Some(Flaw { text, .. }) = flaws.first()
-            && is_clear().await
-        {
-            self.find(Oracle::Tables, format!("{} could take over without gaps, but {text}", NAMES[site]));
-        }
-    }
-
-    /// Returns the files that a site's newest commits name, and that it serves.
-    pub(super) async fn used_files(&self, site: usize) -> BTreeSet<String> {
-        let mut used = BTreeSet::new();
-        let Some(listing) = self.list(site).await else { return used };
-        for folder in TABLES {
-            if let Ok(Some((_, commit))) = (Table { pair: self, site, folder }).head(&listing).await {
-                used.extend(commit.files.into_iter().filter(|file| listing.served(file).is_some()));
-            }
-        }
-        used
-    }
-
-    /// Demands that an erasure which was accepted without `--allow-in-use` has taken no file from a table. `used` has the
-    /// files that the tables had before.
-    pub(super) async fn check_accepted_erasure(&self, site: usize, used: &BTreeSet<String>) {
-        for Flaw { key, text } in self.flaws(site).await {
-            if used.contains(&key) && self.history.borrow().is_erased(&key) {
-                self.find(Oracle::Tables, format!("{} has accepted an erasure, and now {text}", NAMES[site]));
-            }
-        }
     }
 
     /// Returns the kinds of gap that could concern a key which the standby answers differently.
@@ -138,10 +32,12 @@ impl Pair {
                 || history.sites[standby].offered.contains(id)
         });
         let could_concern = [
-            is_unsent,
+            is_unsent || key == TAGGED_KEY && history.sites[standby].has_tagged,
             self.may_have_vanished(key),
             history.sites[standby].erased.contains_key(key),
             !self.sides[standby].snapshots.borrow().is_empty(),
+            key == TAGGED_KEY,
+            true,
             true,
         ];
         GAP_KINDS.into_iter().zip(could_concern).filter(|(_, could)| *could).map(|(kind, _)| kind).collect()
@@ -154,13 +50,18 @@ impl Pair {
         let since_ms = self.complete_ms(standby, &before)? - CLOCK_SLACK_MS;
         self.history.borrow_mut().sites[standby].has_been_complete = true;
         let listing = self.list(standby).await?;
+        let tagged = self.read_tagged(standby).await;
         let after = self.status(standby).await.filter(|it| it.0["generation"] == before.0["generation"])?;
         let theirs = self.list(active).await;
+        self.read_tagged(active).await;
         self.count("judged statuses", 1);
+        self.count("statuses with failed versions", u64::from(before.counted("failed") > 0));
         let keys = [listing.keys(""), theirs.iter().flat_map(|it| it.keys("")).collect()].concat();
         let mut differing = Vec::new();
         for key in BTreeSet::from_iter(keys) {
-            if !self.history.borrow().sites[active].has_answered(key, listing.served(key), since_ms) {
+            let has_other_tags =
+                key == TAGGED_KEY && tagged.as_ref().is_some_and(|it| !self.has_had(active, it, since_ms));
+            if has_other_tags || !self.history.borrow().sites[active].has_answered(key, listing.served(key), since_ms) {
                 differing.push((key, self.gaps_for(standby, &listing, key)));
             }
         }
@@ -208,17 +109,16 @@ impl Pair {
         }
     }
 
-    /// The second promise: a site keeps each version that it has acknowledged, unless somebody has asked for its deletion.
+    /// The second promise: a site keeps each version that it has had, unless somebody there has asked for its deletion.
     pub(super) async fn check_versions(&self, site: usize, reads_bytes: bool) -> Option<()> {
         let listing = self.list(site).await?;
         let mut stored = Vec::new();
-        for (id, written) in self.history.borrow().written.iter().filter(|(_, it)| it.site == site) {
+        for (id, written) in &self.history.borrow().written {
             let history = self.history.borrow();
             let key = &written.key;
-            let may_be_gone = history.deleted_ids.contains(id)
-                || history.is_erased(key)
-                || self.plan.has_rule && history.is_rewritten(key);
-            let Some(body) = written.body.clone().filter(|_| !may_be_gone) else { continue };
+            let must_stay = history.sites[site].seen_ms.contains_key(id)
+                && !history.may_be_destroyed(site, id, written, self.plan.has_rule);
+            let Some(body) = written.body.clone().filter(|_| must_stay) else { continue };
             match listing.versions(key).iter().any(|it| it.id == *id) {
                 true => stored.push((key.clone(), id.clone(), body)),
                 false => self.find(Oracle::Data, format!("{} has lost the version {id} of {key}", NAMES[site])),
@@ -236,7 +136,8 @@ impl Pair {
     /// Demands that a failback without gaps has changed answers only by versions that the other site has never had.
     pub(super) async fn check_failback(&self, site: usize, before: &Listing) -> Option<()> {
         let now = self.list(site).await?;
-        for key in BTreeSet::from_iter([now.keys(""), before.keys("")].concat()) {
+        let keys = BTreeSet::from_iter([now.keys(""), before.keys("")].concat());
+        for key in keys.into_iter().filter(|key| !key.starts_with(BUSY_PREFIX)) {
             let history = self.history.borrow();
             let answer = now.served(key);
             if answer == before.served(key)
@@ -272,9 +173,11 @@ impl Pair {
             }
         }
         let history = self.history.borrow();
-        for (id, written) in history.written.iter().filter(|(_, it)| it.key.starts_with(NEW_PREFIX)) {
+        for (id, written) in &history.written {
             let key = &written.key;
-            if !history.is_rewritten(key) && !history.changed_by_id.contains(key) && listing.served(key) != Some(id) {
+            let is_new =
+                key.starts_with(NEW_PREFIX) && !history.is_rewritten(key) && !history.changed_by_id.contains(key);
+            if (is_new || written.follows_erasure) && listing.served(key) != Some(id) {
                 self.find(Oracle::Return, format!("{key} has not come back to {}", NAMES[site]));
             }
         }
@@ -285,7 +188,8 @@ impl Pair {
     pub(super) async fn check_erased(&self, site: usize) -> Option<()> {
         let listing = self.list(site).await?;
         for key in listing.keys("").into_iter().filter(|key| self.history.borrow().is_erased(key)) {
-            for version in listing.versions(key).iter().filter(|version| !version.is_marker) {
+            let is_later = |id: &str| self.history.borrow().written.get(id).is_some_and(|it| it.follows_erasure);
+            for version in listing.versions(key).iter().filter(|version| !version.is_marker && !is_later(&version.id)) {
                 match self.seems_later_than_erasure(site, key, &version.id) {
                     true => self.excuse(Exemption::DatedAfterErasure, key),
                     false => self.find(Oracle::Erasure, format!("{} still stores the erased {key}", NAMES[site])),

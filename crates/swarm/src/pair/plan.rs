@@ -1,6 +1,7 @@
 //! The plan of a run of two sites: some episodes, each with a fault, a failover, work at both sites, a return and an ending.
 
-use super::line::Condition;
+use super::line::{Condition, Replicas};
+use super::steps::{ObjectWork, Step, TableWork};
 use crate::dice::Dice;
 use std::fmt;
 use std::ops::Range;
@@ -8,96 +9,12 @@ use std::time::Duration;
 
 /// The seeds whose runs have two sites.
 pub const PAIR_SEEDS: Range<u64> = 2_000_000_000..3_000_000_000;
+/// The first of them whose episodes are collisions.
+const FIRST_COLLISION_SEED: u64 = 2_100_000_000;
 /// The names of the sites. The first one is the source at first.
 pub(super) const NAMES: [&str; 2] = ["hanoi", "saigon"];
 /// The folders of the toy tables.
 pub(super) const TABLES: [&str; 3] = ["delta/", "ice/", "db/log/"];
-
-/// What a client does to a table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TableWork {
-    Append,
-    /// Replaces all files by one.
-    Compact,
-    /// Puts delete markers over the files that the table does not use.
-    Vacuum,
-    /// Deletes the noncurrent versions of files by their ids.
-    Purge,
-    /// Deletes all commits but the newest.
-    TrimLog,
-    /// Deletes the table, and makes another one in its place.
-    Recreate,
-    /// Undeletes a file, and commits it again.
-    Restore,
-    /// Commits, and deletes that commit again.
-    RollBack,
-    /// Overwrites a file that the table uses, and commits that.
-    Reload,
-    /// Compacts the table, and erases the files that it does not use.
-    Erase,
-}
-
-/// What a client does to a plain object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ObjectWork {
-    /// Writes a key that was never used.
-    Create,
-    Overwrite,
-    Delete,
-    /// Deletes the latest version or delete marker by its id.
-    DeleteLatest,
-    /// Overwrites a key twice with a pause between, and deletes the first of the two versions by its id.
-    DeleteEarlier,
-    Erase,
-}
-
-/// One step. Sites and tables are named by their places in [`NAMES`] and [`TABLES`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
-    Table {
-        site: usize,
-        table: usize,
-        work: TableWork,
-    },
-    Object {
-        site: usize,
-        work: ObjectWork,
-    },
-    Wait(Duration),
-    /// Waits a while until the standby has everything.
-    CatchUp,
-    /// Sets the line by which a site calls the other.
-    Line {
-        from: usize,
-        condition: Condition,
-    },
-    /// Cuts the power of a whole site.
-    Lose(usize),
-    /// Starts a site that is lost.
-    Start(usize),
-    /// Cuts the power of a site's gateway or voter, and starts it again.
-    Crash {
-        site: usize,
-        is_gateway: bool,
-    },
-    /// Waits a while until a site calls itself the standby.
-    AwaitFollowing(usize),
-    /// Waits a while until a site has the other one's latest versions, and no longer.
-    AwaitReplicas(usize),
-    FailOver(usize),
-    FailBack {
-        site: usize,
-        may_leave_gaps: bool,
-    },
-    /// Pastes the `site accept` of each waiting change.
-    Accept(usize),
-    Unpair(usize),
-    Pair {
-        source: usize,
-    },
-    Split(usize),
-    Snapshot(usize),
-}
 
 /// Everything that a run of two sites consists of.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,15 +24,18 @@ pub struct PairPlan {
     pub(super) skews_ms: [u64; 2],
     /// Whether a lifecycle rule deletes noncurrent versions and lone delete markers after a day.
     pub(super) has_rule: bool,
+    /// Whether the bucket has object lock, and an object whose tags and legal hold change.
+    pub(super) has_tagged: bool,
     /// The steps with their numbers.
     pub(super) steps: Vec<(usize, Step)>,
 }
 
 /// Draws steps. It knows which site should be active, but not whether the steps will succeed.
-struct Author {
-    dice: Dice,
-    steps: Vec<Step>,
-    active: usize,
+pub(super) struct Author {
+    pub(super) dice: Dice,
+    pub(super) steps: Vec<Step>,
+    pub(super) active: usize,
+    pub(super) has_tagged: bool,
     /// The kinds of work that this run draws. Few kinds meet each other more often.
     table_work: Vec<TableWork>,
 }
@@ -131,11 +51,16 @@ impl PairPlan {
         let mut table_work = vec![Append, Append, Append, Compact, Compact, Vacuum, Vacuum];
         let rarer = [Purge, TrimLog, Recreate, Restore, Restore, Erase, Erase, Reload, RollBack];
         table_work.extend(rarer.into_iter().filter(|_| dice.one_in(3)));
-        let mut author = Author { dice, steps: Vec::new(), active: 0, table_work };
-        for _ in 0..author.dice.within(1..4) {
-            author.episode();
+        let has_tagged = seed >= FIRST_COLLISION_SEED && dice.one_in(4);
+        let mut author = Author { dice, steps: Vec::new(), active: 0, has_tagged, table_work };
+        if seed >= FIRST_COLLISION_SEED {
+            author.collisions();
+        } else {
+            for _ in 0..author.dice.within(1..4) {
+                author.episode();
+            }
         }
-        PairPlan { seed, skews_ms, has_rule, steps: author.steps.into_iter().enumerate().collect() }
+        PairPlan { seed, skews_ms, has_rule, has_tagged, steps: author.steps.into_iter().enumerate().collect() }
     }
 
     /// Returns the numbers of its steps.
@@ -150,12 +75,12 @@ impl PairPlan {
 }
 
 impl Author {
-    fn maybe(&mut self, one_in: u64, step: Step) {
+    pub(super) fn maybe(&mut self, one_in: u64, step: Step) {
         self.steps.extend(self.dice.one_in(one_in).then_some(step));
     }
 
     /// Adds a pause that lasts a moment, a few rounds of the pair, or some days of the lifecycle rule.
-    fn pause(&mut self) {
+    pub(super) fn pause(&mut self) {
         let ms = self.dice.pick([0..100, 100..1_500, 1_500..6_000, 9_000..16_000]);
         self.steps.push(Step::Wait(Duration::from_millis(self.dice.within(ms))));
     }
@@ -192,7 +117,7 @@ impl Author {
     }
 
     /// Adds something that may happen at any time and at either site.
-    fn aside(&mut self) {
+    pub(super) fn aside(&mut self) {
         let site = self.dice.below(2) as usize;
         match self.dice.below(8) {
             0 | 1 => self.steps.push(Step::Crash { site, is_gateway: self.dice.one_in(2) }),
@@ -203,7 +128,7 @@ impl Author {
         }
     }
 
-    fn lines(&mut self, from_active: Condition, from_standby: Condition) {
+    pub(super) fn lines(&mut self, from_active: Condition, from_standby: Condition) {
         self.steps.push(Step::Line { from: self.active, condition: from_active });
         self.steps.push(Step::Line { from: 1 - self.active, condition: from_standby });
     }
@@ -212,8 +137,17 @@ impl Author {
     fn part(&mut self) {
         use Condition::*;
         let old = self.active;
-        let condition =
-            self.dice.pick([Cut, Cut, Cut, HoldsReplicas, HoldsReplicas, HoldsCalls, Slow, LosesAnswers, Sound]);
+        let condition = self.dice.pick([
+            Cut,
+            Cut,
+            Cut,
+            Breaks(Replicas::All),
+            Breaks(Replicas::All),
+            HoldsCalls,
+            Slow,
+            LosesAnswers,
+            Sound,
+        ]);
         self.lines(condition, self.dice.pick([Cut, Sound]));
         self.work(old, 1..7);
         self.pause();
@@ -233,7 +167,7 @@ impl Author {
     fn reunite(&mut self) {
         use Condition::*;
         let standby = 1 - self.active;
-        self.lines(self.dice.pick([Sound, Sound, Sound, Slow, HoldsReplicas, Cut]), Sound);
+        self.lines(self.dice.pick([Sound, Sound, Sound, Slow, Breaks(Replicas::All), Cut]), Sound);
         self.steps.push(Step::AwaitFollowing(standby));
         if self.dice.one_in(2) {
             self.pause();
@@ -262,7 +196,7 @@ impl Author {
         let table = self.dice.pick([0, 1]);
         self.steps.extend([Compact, Vacuum].map(|work| Step::Table { site, table, work }));
         self.steps.push(Step::CatchUp);
-        self.lines(self.dice.pick([HoldsReplicas, HoldsReplicas, HoldsCalls, Slow]), Sound);
+        self.lines(self.dice.pick([Breaks(Replicas::All), Breaks(Replicas::All), HoldsCalls, Slow]), Sound);
         self.steps.push(Step::Table { site, table, work: self.dice.pick([Restore, Erase, Purge, Compact]) });
         self.maybe(2, Step::Object { site, work: ObjectWork::DeleteEarlier });
         self.work(site, 0..3);
@@ -272,7 +206,7 @@ impl Author {
     }
 
     /// Adds a return that ends just after the active site has changed a table with unsent commits.
-    fn hasty_return(&mut self, table: usize) {
+    pub(super) fn hasty_return(&mut self, table: usize) {
         let standby = 1 - self.active;
         self.lines(Condition::Sound, Condition::Sound);
         self.steps.extend([Step::AwaitFollowing(standby), Step::CatchUp]);
@@ -338,6 +272,9 @@ impl fmt::Display for PairPlan {
         let rule = if self.has_rule { "a" } else { "no" };
         writeln!(out, "seed {}: the sites {NAMES:?}, with the tables {TABLES:?} and {rule} lifecycle rule", self.seed)?;
         writeln!(out, "  their clocks are {:?} ms ahead", self.skews_ms)?;
+        if self.has_tagged {
+            writeln!(out, "  an object has tags and a legal hold")?;
+        }
         self.steps.iter().try_for_each(|(number, step)| writeln!(out, "  step {number}: {step:?}"))
     }
 }

@@ -2,10 +2,12 @@
 
 use super::line::{Condition, Line};
 use super::objects;
-use super::oracles::Warning;
-use super::plan::{NAMES, ObjectWork, PairPlan, Step, TABLES, TableWork};
+use super::plan::{NAMES, PairPlan, TABLES};
 use super::sides::{BUCKET, Pair, Side, within};
+use super::steps::{ObjectWork, Step, TableWork};
 use super::tables::Table;
+use super::tagged::TAGGED_KEY;
+use super::whole_tables::Warning;
 use crate::commands::text;
 use crate::dice::{Dice, seed_secrets};
 use crate::findings::Oracle;
@@ -32,6 +34,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(2);
 const RULE: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabled</Status><Filter></Filter>\
     <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
     <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration></Rule></LifecycleConfiguration>";
+const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
 
 impl PairPlan {
     /// Runs the plan. The same plan gives the same trace, in a new process.
@@ -122,6 +125,7 @@ impl Pair {
             self.check_tables(site, Warning::default()).await;
             self.check_status(site).await;
             self.check_standby_tables(site).await;
+            self.read_tagged(site).await;
         }
     }
 
@@ -149,6 +153,7 @@ impl Pair {
         let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
         let mut requests = vec![("", ""), ("?versioning", versioning)];
         requests.extend(self.plan.has_rule.then_some(("?lifecycle", RULE)));
+        requests.extend(self.plan.has_tagged.then_some(("?object-lock", LOCK)));
         for (query, body) in requests {
             let request = Request::new("PUT", format!("/{BUCKET}{query}")).body(body).with_md5();
             source.s3_insisting(&request).await.is_done().then_some(())?;
@@ -159,6 +164,10 @@ impl Pair {
         }
         for work in [ObjectWork::Create, ObjectWork::Create, ObjectWork::Overwrite] {
             objects::work(self, &dice, 0, work).await?;
+        }
+        if self.plan.has_tagged {
+            self.write(0, TAGGED_KEY, objects::content(&dice)).await?;
+            self.hold(0, true).await?;
         }
         self.pair(0).await?;
         self.await_complete(1, SETTLE_TIME_MAX).await.then_some(())?;
@@ -187,6 +196,9 @@ impl Pair {
             Step::AwaitReplicas(site) => self.await_replicas(site).await,
             Step::FailOver(site) => _ = self.fail_over(site).await,
             Step::FailBack { site, may_leave_gaps } => _ = self.fail_back(site, may_leave_gaps).await,
+            Step::BusyFailBack(site) => _ = self.fail_back_busy(dice, site).await,
+            Step::Rush { site, unpairs } => _ = self.rush(site, unpairs).await,
+            Step::Retry(site) => self.retry(site).await,
             Step::Accept(site) => _ = self.accept(site, false).await,
             Step::Unpair(site) => _ = self.unpair(site).await,
             Step::Pair { source } => _ = self.pair(source).await,
@@ -219,6 +231,9 @@ impl Pair {
         let mut standby = self.heal().await?;
         let dice = Dice::new(self.plan.seed, 3);
         for round in 0..3 {
+            // That closes the gaps of a legal hold which the standby has refused to lift.
+            self.hold(1 - standby, true).await;
+            self.retry(1 - standby).await;
             self.await_complete(standby, SETTLE_TIME_MAX).await.then_some(()).ok_or("the standby is not complete")?;
             self.look().await;
             if round > 0 {

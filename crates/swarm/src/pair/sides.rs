@@ -19,11 +19,12 @@ use tokio::time::{Instant, sleep};
 /// The bucket of every run.
 pub(super) const BUCKET: &str = "orders";
 /// What a long series of seeds must reach.
-pub const PAIR_EVENTS: [&str; 11] = [
+pub const PAIR_EVENTS: [&str; 15] = [
     "failovers",
     "failovers with unsent versions",
     "failbacks",
     "failbacks with unsent versions",
+    "refused takeovers",
     "pairings",
     "hidden commits",
     "removed markers",
@@ -31,6 +32,9 @@ pub const PAIR_EVENTS: [&str; 11] = [
     "refused erasures",
     "accepted removals",
     "judged statuses",
+    "statuses with failed versions",
+    "writes during failbacks",
+    "lifted legal holds",
 ];
 /// How often a step looks at something for which it waits.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -173,7 +177,8 @@ impl Pair {
         self.sides[site].site.trace.explain(format_args!("    {} has written {key} as {id}", NAMES[site]));
         history.sites[site].note_answer(key, body.as_ref().map(|_| id), self.now_ms());
         history.sites[site].seen_ms.insert(id.into(), self.now_ms());
-        history.written.insert(id.into(), Written { site, key: key.into(), body, is_arrival_recorded: false });
+        let written = Written { site, key: key.into(), body, is_arrival_recorded: false, follows_erasure: false };
+        history.written.insert(id.into(), written);
         Some(())
     }
 
@@ -204,7 +209,7 @@ impl Pair {
         }
     }
 
-    /// Erases again what a snapshot has kept from a site's erasures, as the manual says to do once the snapshot is deleted.
+    /// Erases again the keys of which a site's erasures have listed a version as kept, as the manual says to do.
     pub(super) async fn repeat_erasures(&self, site: usize) -> Option<()> {
         let plinth = async |line: &str| self.sides[site].site.plinth(line).await.ok();
         for erasure in plinth("erasure list").await?.list("items") {

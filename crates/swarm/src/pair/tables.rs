@@ -5,8 +5,8 @@
 
 use super::history::Listing;
 use super::objects::content;
-use super::plan::TableWork;
 use super::sides::Pair;
+use super::steps::TableWork;
 use crate::dice::Dice;
 use serde::{Deserialize, Serialize};
 
@@ -29,11 +29,13 @@ pub(super) struct Flaw {
     /// The file or the commit that is missing or out of place.
     pub(super) key: String,
     pub(super) text: String,
+    /// For a missing file, the id of the version that makes its commit the newest.
+    pub(super) lacked_by: Option<String>,
 }
 
 impl Flaw {
-    fn new(key: &str, what: &str) -> Flaw {
-        Flaw { key: key.into(), text: format!("{key} {what}") }
+    pub(super) fn new(key: &str, what: &str) -> Flaw {
+        Flaw { key: key.into(), text: format!("{key} {what}"), lacked_by: None }
     }
 }
 
@@ -87,13 +89,22 @@ impl Table<'_> {
         let mut head: Option<(String, Commit)> = None;
         for key in listing.served_keys(&self.log()) {
             let commit = self.read_commit(listing, key).await?;
-            let is_excused = self.pair.history.borrow().excused_files.contains(key);
-            if let Some((before, _)) = head.filter(|(_, before)| commit.parent != Some(before.serial) && !is_excused) {
+            let history = self.pair.history.borrow();
+            let follows = |before: &Commit| history.tables[self.folder].leads_to(before.serial, commit.parent);
+            if let Some((before, _)) =
+                head.filter(|(_, before)| !follows(before) && !history.excused_files.contains(key))
+            {
                 return Err(Flaw::new(key, &format!("does not follow {before}")));
             }
             head = Some((key.into(), commit));
         }
         Ok(head)
+    }
+
+    /// Returns the flaw of the newest commit, which has this key, that it lacks a file.
+    pub(super) fn lack(&self, listing: &Listing, commit: &str, file: &str) -> Flaw {
+        let id = if self.has_pointer() { listing.served(&self.pointer()) } else { listing.served(commit) };
+        Flaw { key: file.into(), text: format!("{commit} lacks {file}"), lacked_by: id.map(String::from) }
     }
 
     /// Writes a new file, and a commit that has it beside the files that are kept.
@@ -164,7 +175,12 @@ impl Table<'_> {
                 Some(())
             }
             TableWork::TrimLog => {
-                self.delete(log.into_iter().filter(|key| *key != head_key && *key != self.pointer())).await
+                for key in log.into_iter().filter(|key| *key != head_key && *key != self.pointer()) {
+                    let Commit { serial, parent, .. } = self.read_commit(&listing, key).await.ok()?;
+                    pair.history.borrow_mut().tables.entry(self.folder).or_default().trimmed.insert(serial, parent);
+                    self.delete([key]).await?;
+                }
+                Some(())
             }
             TableWork::Recreate => {
                 // The pointer goes first and the files last, so that no reader finds a commit without its files.
