@@ -80,6 +80,8 @@ pub(super) struct SiteHistory {
     pub(super) seen_ms: BTreeMap<String, u64>,
     /// For each key, the versions with which GETs were answered.
     answers: BTreeMap<String, Answers>,
+    /// The ids that it has listed below a delete marker.
+    deleted_over: BTreeSet<String>,
     /// The tags and legal holds that the tagged object has had.
     pub(super) tagged: Answers,
     /// Whether its clients have changed the tagged object.
@@ -110,6 +112,9 @@ impl SiteHistory {
     pub(super) fn note_listing(&mut self, listing: &Listing, now_ms: u64) {
         for entry in listing.0.values().flatten() {
             self.seen_ms.entry(entry.id.clone()).or_insert(now_ms);
+        }
+        for below in listing.0.values().filter(|versions| versions[0].is_marker).flat_map(|versions| &versions[1..]) {
+            self.deleted_over.insert(below.id.clone());
         }
         for key in BTreeSet::from_iter(self.answers.keys().chain(listing.0.keys()).cloned()) {
             self.note_answer(&key, listing.served(&key), now_ms);
@@ -203,7 +208,9 @@ impl History {
     pub(super) fn may_be_destroyed(&self, site: usize, id: &str, written: &Written, has_rule: bool) -> bool {
         let key = &written.key;
         let own = &self.sites[site];
-        let may_expire = has_rule && self.is_rewritten(key);
+        // An erasure puts a delete marker over a version that a snapshot keeps.
+        let is_hidden = self.is_erased(key) && own.deleted_over.contains(id);
+        let may_expire = has_rule && (self.is_rewritten(key) || is_hidden);
         let is_gone_there = self.sites[1 - site].deleted_ids.contains(id) || self.is_erased(key) || may_expire;
         let is_asked_for = own.deleted_ids.contains(id)
             || own.erased.contains_key(key)

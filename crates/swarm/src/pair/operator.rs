@@ -96,6 +96,8 @@ impl Pair {
     pub(super) async fn accept(&self, site: usize, has_checked: bool) -> Option<()> {
         let command = async |line: &str| self.sides[site].site.plinth(line).await.is_ok();
         for change in self.status(site).await?.list("changes") {
+            // From now on, the versions that the change concerns may be gone.
+            self.check_versions(site, false).await;
             let line = format!("site accept {} --confirm {BUCKET} --reason drawn", change["id"]);
             let used = self.used_files(site).await;
             let is_unchecked = command(&line).await;
