@@ -26,8 +26,8 @@ swarm: programs ## Simulate 300 clusters with a few features each, operators and
 swarm-routine: programs ## Simulate 40 short days of three backup agents' routine, 10 times (ARGS='--first 1000000100': other seeds)
 	@$(SWARM) seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),10) $(or $(ARGS),--first 1000000001)
 
-swarm-sites: programs ## Simulate 100 pairs of sites with tables, failovers and returns (SEEDS=n; ARGS='--first 2000001000': other seeds)
-	@$(SWARM) seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),100) $(or $(ARGS),--first 2000000001)
+swarm-sites: programs ## Simulate 100 pairs of sites with tables, failovers and returns (SEEDS=n; ARGS='--first 2100001000': other seeds)
+	@$(SWARM) seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),100) $(or $(ARGS),--first 2100000001)
 
 swarm-shrink: programs ## Find the fewest features, steps and incidents with which such a run still fails (SEED=7)
 	@$(SWARM) shrink $(or $(SEED),$(error say which run: make swarm-shrink SEED=7))

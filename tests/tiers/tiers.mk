@@ -87,7 +87,7 @@ sim-quick: programs
 sim-ci: programs
 	@$(SIM) swarm --first 11 --seeds 10
 	@$(SWARM) seeds 12 --first 5 --twice 0
-	@$(SWARM) seeds 6 --first 2000000001 --twice 0
+	@$(SWARM) seeds 6 --first 2100000001 --twice 0
 
 chaos-ci: programs chaos-packages
 	$(CHAOS) run $(CHAOS_OPTIONS) --scenario power-cut-all --scenario partition-leader $(CHAOS_SHORT)

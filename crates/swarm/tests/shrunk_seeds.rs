@@ -129,3 +129,8 @@ fn the_delete_markers_of_a_new_pairs_resync_wait_for_its_commits() {
 fn an_object_that_is_sent_after_its_marker_has_expired_is_hidden_again() {
     passes("2000004025");
 }
+
+#[test]
+fn an_accepted_erasure_lists_the_version_that_it_spares() {
+    passes("2100000044");
+}

@@ -278,6 +278,23 @@ class TestAcceptedChanges:
         until(lambda: all(it["deleted"] for it in saigon.command("erasure", "list")["items"]), "the erasure has deleted", 30)
         assert (saigon.get("person", VersionId=erased), saigon.get("person")) == (404, b"new")
 
+    def test_an_erasure_lists_a_version_that_it_spares_for_the_clocks_sake(self, new_pair):
+        hanoi, saigon = new_pair().begin({})
+        saigon.fail_back()
+        saigon.comes_to_take_writes()
+        version = saigon.put("person", b"person")
+        hanoi.comes_to_serve({"person": b"person"})
+        hanoi.fail_back()
+        hanoi.command("erasure", "start", BUCKET, "--key", "person", "--confirm", BUCKET, "--reason", "a request")
+        saigon.change("erasure")
+        saigon.fail_back("--leave-gaps")
+        saigon.accept("erasure")
+        until(lambda: all(it["deleted"] for it in saigon.command("erasure", "list")["items"]), "the erasure has deleted", 30)
+        [erasure] = saigon.command("erasure", "list")["items"]
+        copies = [copy["name"] for copy in saigon.command("erasure", "show", str(erasure["id"]))["copies"]]
+        assert saigon.get("person") == b"person"
+        assert [name for name in copies if name.startswith("version:") and version in name]
+
     def test_an_erasure_still_waits_after_pairing_again(self, new_pair):
         pair = new_pair()
         hanoi, saigon = pair.begin({})
