@@ -109,16 +109,18 @@ async fn perform(inner: &Inner, site: &SiteRow, call: SiteCall) -> Result<Vec<u8
             }
         }
         SiteCall::Latest((bucket, keys)) if keys.len() <= KEY_STEPS_MAX => {
-            let rows = client.latest_rows(followed_bucket(client, site, &bucket).await?.bucket, &keys).await?;
-            let facts = keys.iter().zip(rows).filter_map(|(key, row)| Some(VersionFacts::of(key, &row?)));
+            let bucket = followed_bucket(client, site, &bucket).await?;
+            let peer = bucket.rules().site_rule().map(|rule| &rule.destination);
+            let rows = client.latest_rows(bucket.bucket, &keys).await?;
+            let facts = keys.iter().zip(rows).filter_map(|(key, row)| Some(VersionFacts::with_queue(key, &row?, peer)));
             calendar.dated(Vec::from_iter(facts)).to_wire()
         }
         SiteCall::Follow((bucket, keys)) if keys.len() <= KEY_STEPS_MAX => {
             client.follow_keys(&followed_bucket(client, site, &bucket).await?, keys).await?.to_wire()
         }
-        SiteCall::Current((bucket, after)) => calendar
-            .dated(client.current_page(followed_bucket(client, site, &bucket).await?.bucket, &after).await?)
-            .to_wire(),
+        SiteCall::Current((bucket, after)) => {
+            calendar.dated(client.current_page(&followed_bucket(client, site, &bucket).await?, &after).await?).to_wire()
+        }
         SiteCall::Digests((bucket, pieces)) if pieces.len() <= PIECES_MAX => {
             client.piece_digests(followed_bucket(client, site, &bucket).await?.bucket, &pieces).await.to_wire()
         }

@@ -10,6 +10,7 @@ mod allowance;
 mod failovers;
 mod holds;
 mod plain;
+mod purges;
 mod resync;
 mod selection;
 mod stuck;

@@ -9,8 +9,8 @@ pub(crate) mod selection;
 mod tables;
 
 pub use tables::{
-    CATALOG_KEY, commit_folder, is_delta_or_iceberg_commit, is_pointer, is_table_commit, is_tag, outside_commit_folder,
-    table_folder,
+    CATALOG_KEY, commit_folder, is_delta_or_iceberg_commit, is_pointer, is_purgeable_commit, is_table_commit, is_tag,
+    outside_commit_folder, table_folder,
 };
 
 use crate::bucket::filter_form::FilterForm;

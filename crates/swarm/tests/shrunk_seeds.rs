@@ -134,3 +134,13 @@ fn an_object_that_is_sent_after_its_marker_has_expired_is_hidden_again() {
 fn an_accepted_erasure_lists_the_version_that_it_spares() {
     passes("2100000044");
 }
+
+#[test]
+fn a_purge_does_not_overtake_the_catalog() {
+    passes("2100000015");
+}
+
+#[test]
+fn a_new_pair_compares_the_keys_that_an_earlier_one_had_queued() {
+    passes("2100040035");
+}

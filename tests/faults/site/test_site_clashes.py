@@ -283,11 +283,11 @@ class TestAcceptedChanges:
         saigon.fail_back()
         saigon.comes_to_take_writes()
         version = saigon.put("person", b"person")
-        hanoi.comes_to_serve({"person": b"person"})
+        hanoi.catch_up()
         hanoi.fail_back()
         hanoi.command("erasure", "start", BUCKET, "--key", "person", "--confirm", BUCKET, "--reason", "a request")
         saigon.change("erasure")
-        saigon.fail_back("--leave-gaps")
+        saigon.command("site", "failback", "--leave-gaps", "--wait", "50s")
         saigon.accept("erasure")
         until(lambda: all(it["deleted"] for it in saigon.command("erasure", "list")["items"]), "the erasure has deleted", 30)
         [erasure] = saigon.command("erasure", "list")["items"]

@@ -265,6 +265,45 @@ class TestReturn:
         until(lambda: saigon.get(file) == 404, "the markers have followed the commit", 30)
         assert saigon.delta().numbers() == [1]
 
+    def hold_the_catalog(self, hanoi, saigon):
+        """A file that can't be replicated holds a commit back, and the catalog waits for that commit."""
+        saigon.catch_up()
+        hanoi.put_with_customer_key("delta/held")
+        hanoi.delta().write(0)
+        hanoi.gap("failed")
+
+    def test_a_purge_does_not_overtake_the_drop_of_its_table(self, begin):
+        hanoi, saigon = begin().sites
+        hanoi.append_to_iceberg(0)
+        self.hold_the_catalog(hanoi, saigon)
+        hanoi.catalog().pyiceberg().purge_table(TABLE)
+        for _ in polls(5, 0.5):
+            assert saigon.iceberg_numbers() == [0]
+        hanoi.command("replication", "retry", BUCKET, "--give-up")
+        until(lambda: not [key for key in saigon.contents() if key.startswith("sales/")], "the purge has arrived", 30)
+        assert saigon.catalog().pyiceberg().list_tables("sales") == []
+
+    def test_a_dropped_table_whose_successor_has_overtaken_the_catalog_can_be_dropped_again(self, begin):
+        hanoi, saigon = begin().sites
+        row = pyarrow.table({"number": [0]})
+        pointer = "fixed/metadata/version-hint.text"
+
+        def create(site):
+            site.catalog().pyiceberg().create_table(TABLE, row.schema, location=f"s3://{BUCKET}/fixed").append(row)
+
+        create(hanoi)
+        self.hold_the_catalog(hanoi, saigon)
+        hanoi.catalog().pyiceberg().drop_table(TABLE)
+        create(hanoi)
+        until(lambda: saigon.get(pointer) == hanoi.get(pointer), "the new pointer has arrived", 30)
+        hanoi.cluster.kill_all()
+        saigon.fail_over()
+        saigon.comes_to_take_writes()
+        assert TABLE in str(saigon.command("table", "check", BUCKET, wanted=8))
+        saigon.catalog().pyiceberg().drop_table(TABLE)
+        create(saigon)
+        assert saigon.iceberg_numbers() == [0]
+
     def test_an_overwritten_file_loses_with_its_commits(self, begin):
         pair = begin()
         hanoi, saigon = pair.sites

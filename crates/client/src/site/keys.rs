@@ -101,12 +101,14 @@ impl Client {
     }
 
     /// Returns the current objects after a key.
-    pub async fn current_page(&self, bucket: BucketId, after: &str) -> Result<CurrentPage, Failure> {
+    pub async fn current_page(&self, of: &BucketRow, after: &str) -> Result<CurrentPage, Failure> {
+        let bucket = of.bucket;
+        let site = of.rules().site_rule().map(|rule| &rule.destination);
         let after = (!after.is_empty()).then(|| after.to_owned());
         let limit = LIST_ENTRIES_MAX;
         let query = ListQuery { bucket, prefix: String::new(), delimiter: None, after, after_prefix: false, limit };
         let page = self.list(query).await?;
-        let objects = page.entries.iter().map(|(key, row)| VersionFacts::of(key, row)).collect();
+        let objects = page.entries.iter().map(|(key, row)| VersionFacts::with_queue(key, row, site)).collect();
         Ok(CurrentPage { objects, more: page.more })
     }
 

@@ -8,7 +8,7 @@
 //! | held lane | its entries | what they wait for, in every shard of the bucket |
 //! | --- | --- | --- |
 //! | `Commits` | commits of tables | earlier files, earlier notes, a running resync, and deferred or failed files of the same table |
-//! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones, and for a standby site a running resync |
+//! | `Trailing` | delete markers, the catalog | earlier commits, including deferred or failed ones, and for a standby site a running resync. There, markers also wait for an earlier catalog (`purges.rs`) |
 //!
 //! A *note* asks for a key to be compared with the standby site, for example after an undelete. These waits can't
 //! deadlock. Files wait for neither lane. A note may depend on a commit that waits for that very note, so
@@ -27,7 +27,7 @@
 
 use super::selection::{Chain, SKIPPED_KEYS_MAX, Selection, order_key};
 use bytes::Bytes;
-use plinth_protocol::replication::{CopiesPage, CopyEntry, CopyQueue, Lane, table_folder};
+use plinth_protocol::replication::{CATALOG_KEY, CopiesPage, CopyEntry, CopyQueue, Lane, table_folder};
 use plinth_protocol::{GroupId, HybridTime};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ pub(super) struct Clearance {
     /// The number of the poll that issued the clearance. It distinguishes a new clearance from the previous one.
     poll: u64,
     /// The clearance covers the entries that were queued up to this time, by the clock of their own shard.
-    up_to: HybridTime,
+    pub up_to: HybridTime,
     /// When the oldest unsent file of the same shard was queued. Files that a resync or a retry has queued may be of
     /// any age, so the time is 0 while there are any.
     files_since: Option<HybridTime>,
@@ -165,6 +165,8 @@ pub(super) struct PageContext {
     pub repeats_keys: bool,
     /// Whether the [`Selection`] has just read all queued files, and so knows the keys that have an unsent version.
     pub has_seen_files: bool,
+    /// The delete markers that were queued up to this time wait for no version of the catalog.
+    pub after_catalog: Option<HybridTime>,
 }
 
 /// Reads one held lane page by page, and chooses the entries that may be sent.
@@ -247,6 +249,14 @@ impl HeldPass {
                 self.is_reading = false;
                 break;
             }
+            // The catalog that a marker waits for may stand further back in this lane.
+            if self.lane == Lane::Trailing
+                && !is_fenced
+                && entry.key != CATALOG_KEY
+                && entry.queued > context.after_catalog
+            {
+                continue;
+            }
 
             // Append the entry to its key's chain, or start a chain if no other entry of the key is in flight.
             let fits = |chain: &Chain| context.repeats_keys || chain.entries.iter().all(|other| other.key != entry.key);
@@ -306,7 +316,8 @@ mod tests {
     use plinth_protocol::replication::{CopyQueueName, Destination, Holds, LaneCount, Replication};
     use plinth_protocol::{BucketId, VersionId};
 
-    const CONTEXT: PageContext = PageContext { generation: 0, repeats_keys: true, has_seen_files: true };
+    const CONTEXT: PageContext =
+        PageContext { generation: 0, repeats_keys: true, has_seen_files: true, after_catalog: Some(HybridTime(9)) };
 
     /// Returns a queue whose latest entry has this time, with the times of the first entries of some lanes.
     fn queue(latest: u64, lanes: &[(Lane, u64)]) -> CopyQueue {
@@ -398,6 +409,13 @@ mod tests {
         assert!(take(&mut pass, &mut selection, &keys, CONTEXT).is_empty(), "a commit that fails holds the next ones");
         let (mut pass, fenced) = (cleared(Lane::Commits, 0, &["b/file"]), PageContext { generation: 1, ..CONTEXT });
         assert_eq!(take(&mut pass, &mut Selection::default(), &keys[1..2], fenced), [[1]]);
+    }
+
+    #[test]
+    fn the_catalog_passes_the_delete_markers_that_wait_for_it() {
+        let context = PageContext { after_catalog: Some(HybridTime(1)), ..CONTEXT };
+        let keys = ["a", "b", CATALOG_KEY, "c"];
+        assert_eq!(take(&mut cleared(Lane::Trailing, 4, &[]), &mut Selection::default(), &keys, context), [[1], [3]]);
     }
 
     #[test]

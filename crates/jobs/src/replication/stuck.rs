@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long the reading may take. No result is reported meanwhile, so it is far less than a lease.
-const READ_TIME_MAX: Duration = Duration::from_secs(3);
+pub(super) const READ_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Returns their keys; nothing if they are too many, or if some may have been missed. `own` is the sender's queue now.
 pub(super) async fn keys(

@@ -2,6 +2,7 @@
 //! `selection` and `holds` allow, and reports the results to the shard.
 
 use super::holds::{Gate, HELD_LANES, HeldPass, PageContext};
+use super::purges::CatalogWait;
 use super::selection::{Chain, Rounds, Selection};
 use super::stuck;
 use super::target::{META_TIMEOUT, Target};
@@ -113,7 +114,10 @@ pub(super) async fn take(
             let (route, selection, rounds) = (Arc::new(route), Selection::default(), Rounds::new(Instant::now()));
             let (tasks, chains) = Default::default();
             let held = HELD_LANES.map(HeldPass::new);
-            Turn { route, fence, queue: leased, selection, rounds, gate, held, tasks, chains, chained: 0 }.run().await
+            let catalog = CatalogWait::default();
+            Turn { route, fence, queue: leased, selection, rounds, gate, held, catalog, tasks, chains, chained: 0 }
+                .run()
+                .await
         }
         Err(error) => {
             tracing::warn!(event = "replication_waits", name = route.target.name, error, "a target takes nothing");
@@ -135,6 +139,7 @@ struct Turn {
     rounds: Rounds,
     gate: watch::Receiver<Gate>,
     held: [HeldPass; 2],
+    catalog: CatalogWait,
     tasks: JoinSet<Ended>,
     /// Those of this pass that have no task yet.
     chains: VecDeque<Chain>,
@@ -245,6 +250,11 @@ impl Turn {
             let Some(clearance) = clearance.filter(|clearance| pass.wants(clearance)) else { continue };
             // A shard that does not answer holds this lane, and no other.
             let stuck = stuck::keys(&self.route, &self.queue, pass.lane, &clearance).await.ok().flatten();
+            if pass.lane == Lane::Trailing {
+                // Markers stay held until a later clearance has read the catalog.
+                let _ = tokio::time::timeout(stuck::READ_TIME_MAX, self.catalog.advance(&self.route, clearance.up_to))
+                    .await;
+            }
             pass.handle_clearance(clearance, stuck);
         }
     }
@@ -255,7 +265,9 @@ impl Turn {
         for (at, lane) in HELD_LANES.into_iter().enumerate() {
             if self.held[at].poll_page() {
                 let page = self.page(lane, self.held[at].after.clone()).await?;
-                let context = PageContext { generation, repeats_keys: self.length_max() > 1, has_seen_files };
+                let after_catalog = self.catalog.passed;
+                let context =
+                    PageContext { generation, repeats_keys: self.length_max() > 1, has_seen_files, after_catalog };
                 for chain in self.held[at].handle_page(page, context, &mut self.selection) {
                     self.start(chain);
                 }

@@ -89,7 +89,7 @@ fn judge(
     }
     // Compare the tags and the lock if both sites have the same latest version. A version that is still in the
     // standby's queue is left out, because the standby already reports the entries of its own queue as gaps.
-    let facts = VersionFacts::of(&noted.key, own);
+    let facts = VersionFacts::with_queue(&noted.key, own, Some(site));
     let same = theirs.filter(|it| it.version == facts.version && !it.marker && !it.is_queued);
     match same {
         Some(theirs) if facts.has_other_tags_than(theirs) && (!facts.is_queued || lane == Some(Lane::Stricter)) => {

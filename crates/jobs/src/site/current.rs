@@ -34,7 +34,7 @@ pub(super) struct Step {
 /// Compares the objects after a key. The empty key stands before all others.
 pub(super) async fn step(peer: &Peer<'_>, row: &BucketRow, after: &str) -> Result<Step, Failure> {
     let theirs: CurrentPage = peer.call(SiteCall::Current((row.name.clone(), after.into()))).await?;
-    let own = peer.client.current_page(row.bucket, after).await?;
+    let own = peer.client.current_page(row, after).await?;
     // A page that promises more objects must advance beyond `after`, or the comparison would never end.
     if [&own, &theirs].iter().any(|page| page.more && page.objects.last().is_none_or(|last| last.key.as_str() <= after))
     {

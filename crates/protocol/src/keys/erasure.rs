@@ -80,7 +80,7 @@ record! {
 numbered! {
     /// What can still hold a copy after an erasure.
     pub enum RemnantKind {
-        /// A version that a retention, a legal hold or a snapshot keeps.
+        /// A version that a retention, a legal hold or a snapshot keeps, or that an accepted erasure spares in doubt.
         Version = 1,
         Snapshot = 2,
         /// The snapshot that the bucket is a clone of.

@@ -20,6 +20,8 @@ const LANCE_BRANCH: &str = "tree/";
 /// The files that writers overwrite to name a table's latest or earliest commit.
 const POINTER_NAMES: [&str; 5] =
     ["version-hint.text", "_last_checkpoint", "LATEST", "EARLIEST", "latest_version_hint.json"];
+/// The hexadecimal digits of a UUID.
+const UUID_DIGITS: usize = 32;
 
 /// Returns whether a key is a table's commit: a small object that names files which were written before it.
 pub fn is_table_commit(key: &str) -> bool {
@@ -29,6 +31,14 @@ pub fn is_table_commit(key: &str) -> bool {
 /// Returns whether a key is one of the commits that shards recognise below feature level 20.
 pub fn is_delta_or_iceberg_commit(key: &str) -> bool {
     key.contains(DELTA_LOG) || ICEBERG_COMMIT_ENDINGS.iter().any(|ending| key.ends_with(ending))
+}
+
+/// Returns whether a key is an Iceberg commit of a table whose folder ends in a UUID, with or without hyphens. The catalog purges
+/// only such folders, and no later table takes their place.
+pub fn is_purgeable_commit(key: &str) -> bool {
+    let table = commit_folder(key).and_then(|folder| parent_of(folder, ICEBERG_METADATA)?.strip_suffix('/'));
+    let ending = table.unwrap_or_default().bytes().rev().filter(|byte| *byte != b'-');
+    ending.take(UUID_DIGITS).filter(u8::is_ascii_hexdigit).count() == UUID_DIGITS
 }
 
 /// Returns whether a key is a tag of Paimon or a reference of Lance. Shards take those for commits from feature level 22 on.
@@ -149,6 +159,22 @@ mod tests {
         let files =
             ["t/.hoodie/.temp/1/MARKERS0", "my.hoodie/a", "vm/snapshot/snapshot-1.img", "old_versions/1.manifest"];
         assert!(!files.into_iter().any(is_table_commit));
+    }
+
+    #[test]
+    fn only_the_commits_below_a_uuid_are_purgeable() {
+        let uuid = "0199f0c4-7d1e-7c55-9a3b-5f2e8d6c1b40";
+        for folder in [format!("db/t-{uuid}"), format!("t-{}", uuid.replace('-', ""))] {
+            let is_purgeable = |path| is_purgeable_commit(&format!("{folder}/{path}"));
+            assert!(["metadata/version-hint.text", "metadata/1-a.metadata.json"].into_iter().all(is_purgeable));
+            assert!(
+                !["metadata/a.avro", "_delta_log/1.json", "t/metadata/v1.metadata.json"].into_iter().any(is_purgeable)
+            );
+        }
+        assert!(
+            !is_purgeable_commit("metadata/version-hint.text")
+                && !is_purgeable_commit("cafe/metadata/version-hint.text")
+        );
     }
 
     #[test]

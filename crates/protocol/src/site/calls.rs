@@ -7,7 +7,7 @@ use crate::ids::{BucketId, HybridTime, VersionId};
 use crate::keys::encryption::Encryption;
 use crate::object::lock::{LegalHold, LockRule, ObjectLock};
 use crate::object::{Etag, ObjectRow};
-use crate::replication::ChangeTimes;
+use crate::replication::{ChangeTimes, Destination};
 use crate::site::Position;
 use crate::site::gaps::Gap;
 use crate::site::keys::FollowKey;
@@ -195,7 +195,7 @@ numbered! {
 }
 
 impl VersionFacts {
-    /// Reads them from a row.
+    /// Reads them from a row, except for `is_queued`.
     pub fn of(key: &str, row: &ObjectRow) -> Self {
         let keeps_etag = !row.marker && row.made.is_none() && row.encryption.is_none_or(|it| it == Encryption::S3);
         let replicated = row.replicated.as_deref().cloned().unwrap_or_default();
@@ -211,8 +211,15 @@ impl VersionFacts {
             tags: Some(tags),
             time: Some(row.origin_time()),
             changed: Some(replicated.changed),
-            is_queued: replicated.copies.iter().any(|copy| copy.destination.is_site() && copy.lane.is_queued()),
+            is_queued: false,
         }
+    }
+
+    /// Reads them from a row, and says whether it is in the queue for `site`. An earlier pair's queue may not be cleared yet, but no
+    /// gap counts that one.
+    pub fn with_queue(key: &str, row: &ObjectRow, site: Option<&Destination>) -> Self {
+        let copy = site.and_then(|site| row.copy_for(site));
+        VersionFacts { is_queued: copy.is_some_and(|copy| copy.lane.is_queued()), ..VersionFacts::of(key, row) }
     }
 
     /// Returns whether `copy` is an adequate replica of this version. It must have the same content and tags, every

@@ -162,13 +162,17 @@ impl<V: View> Apply<'_, V> {
         row: &mut ObjectRow,
         from: Lane,
     ) -> Result<(), StateError> {
+        // A site puts a late version in its place, so later versions of its key may overtake a held marker.
+        let may_be_overtaken = row.marker && name.destination.is_site() && self.follows(RULES_REWRITES);
         let lane = match from {
             _ if !self.follows(RULES_SPLIT_SAFE) => from,
+            // A purge must follow the catalog that drops its table, and the catalog waits for the lane of commits.
+            _ if may_be_overtaken && is_purgeable_commit(key) => Lane::Trailing,
             _ if self.is_commit(key) => Lane::Commits,
             _ if key == CATALOG_KEY => Lane::Trailing,
             Lane::New if row.marker => Lane::Trailing,
-            // An old marker may lie between files, which overtake it here. Only a site is sure to put it in its place.
-            Lane::Old if row.marker && name.destination.is_site() && self.follows(RULES_REWRITES) => Lane::Trailing,
+            // An old marker may lie between files.
+            Lane::Old if may_be_overtaken => Lane::Trailing,
             _ => from,
         };
         let (mut copy, mut entry) = self.leave_lane(name, key, row, lane)?;

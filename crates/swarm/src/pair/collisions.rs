@@ -7,6 +7,7 @@ use super::line::Condition::{self, *};
 use super::line::Replicas::{All, Commits, Files};
 use super::plan::Author;
 use super::steps::{ObjectWork, Step, TableWork};
+use crate::dice::Dice;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -25,6 +26,27 @@ impl Author {
         // An erasure that a snapshot has held up is repeated at the end, and would then take a rewritten key.
         if self.steps.iter().any(|step| matches!(step, Step::Snapshot(_))) {
             self.steps.retain(|step| !matches!(step, Step::Object { work: ObjectWork::EraseAndRewrite, .. }));
+        }
+    }
+
+    /// Adds a creation before some of the waits for the standby, and a purge among the later work on tables.
+    pub(super) fn add_catalog_work(&mut self, dice: &Dice) {
+        let mut site = 0;
+        let mut is_listed = false;
+        for step in std::mem::take(&mut self.steps) {
+            match step {
+                Step::Table { site: writer, .. } => site = writer,
+                Step::CatchUp if dice.one_in(2) => {
+                    self.steps.push(Step::Object { site, work: ObjectWork::CreateListed });
+                    is_listed = true;
+                }
+                _ => {}
+            }
+            self.steps.push(step);
+            if matches!(step, Step::Table { .. }) && is_listed && dice.one_in(2) {
+                self.steps.push(Step::Object { site, work: ObjectWork::PurgeListed });
+                is_listed = false;
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 //! The steps of a run follow one another, and the product's background work goes on beside them. After each step, the oracles
 //! look at both sites as their users do.
 
+mod catalog;
 mod collisions;
 mod history;
 mod line;

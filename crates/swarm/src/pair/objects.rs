@@ -54,6 +54,8 @@ pub(super) async fn work(pair: &Pair, dice: &Dice, site: usize, work: ObjectWork
             pair.history.borrow_mut().written.get_mut(&id)?.follows_erasure = true;
             Some(())
         }
+        ObjectWork::CreateListed => pair.create_listed(dice, site).await,
+        ObjectWork::PurgeListed => pair.purge_listed(site).await,
         ObjectWork::Tag => pair.retag(site).await,
         ObjectWork::ToggleHold => pair.hold(site, !pair.read_tagged(site).await?.is_held).await,
     }

@@ -55,6 +55,9 @@ impl PairPlan {
         let mut author = Author { dice, steps: Vec::new(), active: 0, has_tagged, table_work };
         if seed >= FIRST_COLLISION_SEED {
             author.collisions();
+            if author.dice.one_in(3) {
+                author.add_catalog_work(&Dice::new(seed, 4));
+            }
         } else {
             for _ in 0..author.dice.within(1..4) {
                 author.episode();

@@ -45,6 +45,10 @@ pub(super) enum ObjectWork {
     Tag,
     /// Places or lifts the legal hold of the tagged object.
     ToggleHold,
+    /// Creates a table in the toy catalog.
+    CreateListed,
+    /// Drops and purges the table of the toy catalog.
+    PurgeListed,
 }
 
 /// One step. Sites and tables are named by their places in the plan's lists.

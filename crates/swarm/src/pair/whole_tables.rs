@@ -20,8 +20,8 @@ pub(super) struct Warning {
 impl Pair {
     /// Returns what is wrong with a site's tables.
     async fn flaws(&self, site: usize) -> Vec<Flaw> {
-        let mut all = Vec::new();
-        let Some(listing) = self.list(site).await else { return all };
+        let Some(listing) = self.list(site).await else { return Vec::new() };
+        let mut all = self.catalog_flaws(&listing);
         for folder in TABLES {
             let table = Table { pair: self, site, folder };
             match table.head(&listing).await {

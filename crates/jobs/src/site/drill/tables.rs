@@ -223,7 +223,7 @@ impl Reader<'_> {
     async fn current_page(&self, after: &str) -> Result<CurrentPage, Failure> {
         match self.is_standby {
             true => with_retries(|| self.peer.call(SiteCall::Current((self.row.name.clone(), after.into())))).await,
-            false => self.peer.client.current_page(self.row.bucket, after).await,
+            false => self.peer.client.current_page(self.row, after).await,
         }
     }
 }
