@@ -122,6 +122,7 @@ pub(crate) fn operation(line: &str) -> Result<Box<dyn AnyOperation>, String> {
 pub(crate) struct Printed {
     /// The answer that `--output json` prints.
     pub(crate) json: Value,
+    pub(crate) exit: Exit,
 }
 
 impl Printed {
@@ -159,7 +160,7 @@ impl Site {
                 self.trace.explain(format_args!("    {}", error.text));
             }
         }
-        report.map(|report| Printed { json: report.answer.0 })
+        report.map(|report| Printed { json: report.answer.0, exit: report.exit })
     }
 
     /// Gives a command until the cluster answers.

@@ -83,6 +83,7 @@ table! {
         TakenOverWithGaps => "A table may lack a file that was erased, undeleted or deleted by its id, or have a commit that the gap `removed` counts, if a site has taken the writes although its status listed a gap of data or called it not ready (standby.md, Fail over).",
         FirstCopy => "A table may lack a file that either site has deleted, if the standby has taken the writes before its first copy was complete (standby.md, Fail over).",
         DatedAfterErasure => "An accepted erasure may spare a version that the accepting site wrote before it, if that site's fast clock has dated it later (standby.md, Accept changes).",
+        ArrivedAfterErasure => "A site may get a version of a key that it has erased, if only the other site had that version then. `erasure verify` must report it (standby.md, Accept changes).",
         ArrivalUnrecorded => "A version that the active site has deleted may come back with a failback, if its writer had never recorded its arrival there (standby.md, When the old site returns).",
     }
 }

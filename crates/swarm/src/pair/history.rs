@@ -82,6 +82,11 @@ pub(super) struct SiteHistory {
     answers: BTreeMap<String, Answers>,
     /// The ids that it has listed below a delete marker.
     deleted_over: BTreeSet<String>,
+    /// The ids in its last listing, and the time of that.
+    listed: BTreeSet<String>,
+    listed_ms: u64,
+    /// The keys of which it has lost a version and got it again, since it last began a return.
+    regained: BTreeSet<String>,
     /// The tags and legal holds that the tagged object has had.
     pub(super) tagged: Answers,
     /// Whether its clients have changed the tagged object.
@@ -111,8 +116,13 @@ impl SiteHistory {
 
     pub(super) fn note_listing(&mut self, listing: &Listing, now_ms: u64) {
         for entry in listing.0.values().flatten() {
-            self.seen_ms.entry(entry.id.clone()).or_insert(now_ms);
+            let seen_ms = *self.seen_ms.entry(entry.id.clone()).or_insert(now_ms);
+            if seen_ms < self.listed_ms && !self.listed.contains(&entry.id) {
+                self.regained.insert(entry.key.clone());
+            }
         }
+        self.listed = listing.ids();
+        self.listed_ms = now_ms;
         for below in listing.0.values().filter(|versions| versions[0].is_marker).flat_map(|versions| &versions[1..]) {
             self.deleted_over.insert(below.id.clone());
         }
@@ -193,6 +203,7 @@ impl History {
 
     /// Notes the failover of a site that was complete up to a time. It sends again what the other site has deleted after that.
     pub(super) fn note_failover(&mut self, site: usize, complete_ms: Option<u64>) {
+        self.note_return(1 - site);
         let other = &mut self.sites[1 - site];
         other.is_superseded = true;
         let unreported = std::mem::take(&mut other.deletions).into_iter().filter(|(_, ms)| Some(*ms) > complete_ms);
@@ -201,6 +212,23 @@ impl History {
 
     pub(super) fn is_erased(&self, key: &str) -> bool {
         self.sites.iter().any(|site| site.erased.contains_key(key))
+    }
+
+    /// Returns whether a site has ordered the erasure of a key, or may have accepted the other site's.
+    pub(super) fn has_erased(&self, site: usize, key: &str) -> bool {
+        let own = &self.sites[site];
+        own.erased.contains_key(key) || own.accepted.contains("erasure") && self.is_erased(key)
+    }
+
+    /// Notes that a site is about to return. A file that it was sent again at an earlier return makes its unsent commits lose.
+    pub(super) fn note_return(&mut self, site: usize) {
+        let regained = std::mem::take(&mut self.sites[site].regained);
+        for (_, table) in
+            self.tables.iter_mut().filter(|(folder, _)| regained.iter().any(|key| key.starts_with(**folder)))
+        {
+            table.has_lost_commits = true;
+            table.promised = None;
+        }
     }
 
     /// Returns whether somebody at a site has asked for the deletion of a version there, or has accepted that of the other site.
@@ -213,8 +241,7 @@ impl History {
         let may_expire = has_rule && (self.is_rewritten(key) || is_hidden);
         let is_gone_there = self.sites[1 - site].deleted_ids.contains(id) || self.is_erased(key) || may_expire;
         let is_asked_for = own.deleted_ids.contains(id)
-            || own.erased.contains_key(key)
-            || own.accepted.contains("erasure") && self.is_erased(key)
+            || self.has_erased(site, key)
             || own.accepted.contains("removal") && is_gone_there
             || may_expire && (site == 0 || own.accepted.contains("expiry"));
         is_asked_for && !written.follows_erasure

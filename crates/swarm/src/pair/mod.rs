@@ -6,6 +6,7 @@
 
 mod catalog;
 mod collisions;
+mod erasures;
 mod history;
 mod line;
 mod objects;

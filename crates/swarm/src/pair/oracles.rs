@@ -34,7 +34,7 @@ impl Pair {
         let could_concern = [
             is_unsent || key == TAGGED_KEY && history.sites[standby].has_tagged,
             self.may_have_vanished(key),
-            history.sites[standby].erased.contains_key(key),
+            history.has_erased(standby, key),
             !self.sides[standby].snapshots.borrow().is_empty(),
             key == TAGGED_KEY,
             true,
@@ -182,42 +182,5 @@ impl Pair {
             }
         }
         Some(())
-    }
-
-    /// Demands that a site stores no version of a key that either operator has erased.
-    pub(super) async fn check_erased(&self, site: usize) -> Option<()> {
-        let listing = self.list(site).await?;
-        for key in listing.keys("").into_iter().filter(|key| self.history.borrow().is_erased(key)) {
-            let is_later = |id: &str| self.history.borrow().written.get(id).is_some_and(|it| it.follows_erasure);
-            for version in listing.versions(key).iter().filter(|version| !version.is_marker && !is_later(&version.id)) {
-                match self.seems_later_than_erasure(site, key, &version.id) {
-                    true => self.excuse(Exemption::DatedAfterErasure, key),
-                    false => self.find(Oracle::Erasure, format!("{} still stores the erased {key}", NAMES[site])),
-                }
-            }
-        }
-        Some(())
-    }
-
-    /// Erases the keys that the active site still serves because its fast clocks have dated them after the standby's erasure. The
-    /// gap `erased` asks for that.
-    pub(super) async fn erase_spared(&self, active: usize) -> Option<()> {
-        let listing = self.list(active).await?;
-        let is_spared =
-            |key: &&str| listing.served(key).is_some_and(|id| self.seems_later_than_erasure(active, key, id));
-        let erased = listing.keys("").into_iter().filter(|key| self.history.borrow().is_erased(key));
-        let spared = Vec::from_iter(erased.filter(is_spared));
-        spared.iter().for_each(|key| self.excuse(Exemption::DatedAfterErasure, key));
-        self.erase(active, &spared).await;
-        Some(())
-    }
-
-    /// Returns whether only the other site has erased a key, and a site's own version has a later time by its fast clocks.
-    fn seems_later_than_erasure(&self, site: usize, key: &str, id: &str) -> bool {
-        let history = self.history.borrow();
-        let [own, other] = [site, 1 - site].map(|it| &history.sites[it]);
-        let is_own = history.written.get(id).is_some_and(|it| it.site == site) && !own.erased.contains_key(key);
-        let dated_ms = own.seen_ms.get(id).map(|ms| ms + self.plan.skews_ms[site]);
-        is_own && dated_ms > other.erased.get(key).map(|ms| ms + self.plan.skews_ms[1 - site])
     }
 }

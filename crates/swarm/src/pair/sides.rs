@@ -192,43 +192,4 @@ impl Pair {
         }
         answer.is_done().then_some(())
     }
-
-    /// Erases keys that no table of this site uses, and waits until they are deleted.
-    pub(super) async fn erase(&self, site: usize, keys: &[&str]) {
-        if keys.is_empty() {
-            return;
-        }
-        let named = String::from_iter(keys.iter().map(|key| format!(" --key {key}")));
-        let line = format!("erasure start {BUCKET}{named} --confirm {BUCKET} --reason drawn --allow-in-use");
-        if self.sides[site].site.insist(&line).await.is_ok() {
-            for key in keys {
-                self.history.borrow_mut().sites[site].erased.insert((*key).into(), self.now_ms());
-                self.history.borrow_mut().changed_by_id.insert((*key).into());
-            }
-            self.await_erasures(site).await;
-        }
-    }
-
-    /// Erases again the keys of which a site's erasures have listed a version as kept, as the manual says to do.
-    pub(super) async fn repeat_erasures(&self, site: usize) -> Option<()> {
-        let plinth = async |line: &str| self.sides[site].site.plinth(line).await.ok();
-        for erasure in plinth("erasure list").await?.list("items") {
-            let shown = plinth(&format!("erasure show {}", erasure["id"])).await?;
-            if shown.list("copies").iter().any(|copy| text(copy, "name").starts_with("version:")) {
-                self.erase(site, &Vec::from_iter(shown.list("keys").iter().filter_map(Value::as_str))).await;
-            }
-        }
-        Some(())
-    }
-
-    /// Waits until a site's erasures have deleted their versions.
-    pub(super) async fn await_erasures(&self, site: usize) {
-        let has_deleted = async || {
-            let listed = self.sides[site].site.plinth("erasure list").await;
-            listed.is_ok_and(|it| it.list("items").iter().all(|erasure| !erasure["deleted"].is_null()))
-        };
-        if !within(Duration::from_secs(120), has_deleted).await {
-            self.find(Oracle::WayOut, format!("an erasure at {} does not delete its versions", NAMES[site]));
-        }
-    }
 }
