@@ -29,7 +29,7 @@ pub(super) struct Flaw {
     /// The file or the commit that is missing or out of place.
     pub(super) key: String,
     pub(super) text: String,
-    /// For a missing file, the id of the version that makes its commit the newest.
+    /// For a missing file, the id of the version that makes its commit the newest, unless a takeover would uncover another commit.
     pub(super) lacked_by: Option<String>,
 }
 
@@ -104,7 +104,20 @@ impl Table<'_> {
     /// Returns the flaw of the newest commit, which has this key, that it lacks a file.
     pub(super) fn lack(&self, listing: &Listing, commit: &str, file: &str) -> Flaw {
         let id = if self.has_pointer() { listing.served(&self.pointer()) } else { listing.served(commit) };
-        Flaw { key: file.into(), text: format!("{commit} lacks {file}"), lacked_by: id.map(String::from) }
+        let lacked_by = id.filter(|_| !self.has_covered_commit(listing)).map(String::from);
+        Flaw { key: file.into(), text: format!("{commit} lacks {file}"), lacked_by }
+    }
+
+    /// Returns whether a commit of the other site has arrived below a delete marker that only this site has. A takeover first removes
+    /// that marker.
+    fn has_covered_commit(&self, listing: &Listing) -> bool {
+        let history = self.pair.history.borrow();
+        let is_by = |site: usize, id: &str| history.written.get(id).is_some_and(|it| it.site == site);
+        listing.keys(&self.log()).into_iter().any(|key| {
+            let [top, below @ ..] = listing.versions(key) else { return false };
+            let is_unsent = is_by(self.site, &top.id) && !history.sites[1 - self.site].seen_ms.contains_key(&top.id);
+            top.is_marker && is_unsent && below.iter().any(|it| is_by(1 - self.site, &it.id))
+        })
     }
 
     /// Writes a new file, and a commit that has it beside the files that are kept.
