@@ -144,3 +144,13 @@ fn a_purge_does_not_overtake_the_catalog() {
 fn a_new_pair_compares_the_keys_that_an_earlier_one_had_queued() {
     passes("2100040035");
 }
+
+#[test]
+fn a_purge_waits_for_a_catalog_that_has_failed() {
+    passes("2100200134");
+}
+
+#[test]
+fn a_standby_is_not_complete_while_an_old_delete_marker_is_on_its_way_after_a_failback() {
+    passes("2100200027");
+}

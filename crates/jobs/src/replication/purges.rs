@@ -7,7 +7,7 @@
 
 use super::transfer::Route;
 use plinth_protocol::object::ObjectRow;
-use plinth_protocol::replication::CATALOG_KEY;
+use plinth_protocol::replication::{CATALOG_KEY, Lane};
 use plinth_protocol::{Failure, HybridTime, VersionId};
 
 /// Which delete markers of one queue have no earlier catalog left to wait for.
@@ -15,7 +15,7 @@ use plinth_protocol::{Failure, HybridTime, VersionId};
 pub(super) struct CatalogWait {
     /// Those that were queued up to this time.
     pub passed: Option<HybridTime>,
-    /// A pending version of the catalog, and up to when the markers wait for no later one. Without it, they could wait for ever
+    /// A pending or failed version of the catalog, and up to when the markers wait for no later one. Without it, they could wait for ever
     /// behind a catalog that keeps changing.
     awaited: Option<(VersionId, HybridTime)>,
 }
@@ -24,7 +24,10 @@ impl CatalogWait {
     /// Reads the catalog after a clearance that covers the markers up to a time.
     pub async fn advance(&mut self, route: &Route, up_to: HybridTime) -> Result<(), Failure> {
         let name = &route.queue.name;
-        let is_pending = |row: &ObjectRow| row.is_pending(&name.destination);
+        let is_pending = |row: &ObjectRow| {
+            let has_failed = row.copy_for(&name.destination).is_some_and(|copy| copy.lane == Lane::Failed);
+            row.is_pending(&name.destination) || has_failed && row.is_unsent(&name.destination)
+        };
         if !name.destination.is_site() {
             self.passed = Some(up_to);
             return Ok(());

@@ -610,8 +610,14 @@ impl<V: View> Apply<'_, V> {
                     self.move_copy(name, key, row, Lane::Done, None)?;
                 }
             }
-            // Held markers stay in their lane, where the standby looks for those that hide the active site's objects.
-            CopyEnd::Kept if row.marker && lane != Lane::Old && self.follows(RULES_SITE_CHECKS) => {
+            // Held markers stay in their lane, where the standby looks for those that hide the active site's objects. Under the newest
+            // rules, old markers are held too, and only as old ones do they keep the standby from being called complete.
+            CopyEnd::Kept
+                if row.marker
+                    && lane != Lane::Old
+                    && self.follows(RULES_SITE_CHECKS)
+                    && !self.follows(RULES_REWRITES) =>
+            {
                 self.queue_copy(name, key, row, Lane::New)?
             }
             CopyEnd::Kept => self.queue_copy(name, key, row, Lane::Old)?,
