@@ -84,6 +84,7 @@ table! {
         FirstCopy => "A table may lack a file that either site has deleted, if the standby has taken the writes before its first copy was complete (standby.md, Fail over).",
         DatedAfterErasure => "An accepted erasure may spare a version that the accepting site wrote before it, if that site's fast clock has dated it later (standby.md, Accept changes).",
         ArrivedAfterErasure => "A site may get a version of a key that it has erased, if only the other site had that version then. `erasure verify` must report it (standby.md, Accept changes).",
+        ErasedBetweenPairs => "An erasure between two pairs does not reach the other site unless it has deleted a version that both had (standby.md, End a pair).",
         ArrivalUnrecorded => "A version that the active site has deleted may come back with a failback, if its writer had never recorded its arrival there (standby.md, When the old site returns).",
     }
 }

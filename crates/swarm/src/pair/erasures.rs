@@ -14,6 +14,9 @@ impl Pair {
         if keys.is_empty() {
             return;
         }
+        if self.status(site).await.is_none() {
+            self.note_unpaired_erasure(site, keys).await;
+        }
         let named = String::from_iter(keys.iter().map(|key| format!(" --key {key}")));
         let line = format!("erasure start {BUCKET}{named} --confirm {BUCKET} --reason drawn --allow-in-use");
         if self.sides[site].site.insist(&line).await.is_ok() {
@@ -23,6 +26,32 @@ impl Pair {
             }
             self.await_erasures(site).await;
         }
+    }
+
+    async fn note_unpaired_erasure(&self, site: usize, keys: &[&str]) -> Option<()> {
+        let listing = self.list(site).await?;
+        let history = &mut *self.history.borrow_mut();
+        let is_shared = |id: &str| {
+            history.written.get(id).is_some_and(|it| it.body.is_some() && (it.site != site || it.is_arrival_recorded))
+        };
+        if !keys.iter().flat_map(|key| listing.versions(key)).any(|version| is_shared(&version.id)) {
+            history.sites[site].erased_alone.extend(keys.iter().map(|key| (*key).to_owned()));
+        }
+        Some(())
+    }
+
+    /// Erases the keys that the other site has erased between two pairs without telling this one, as the manual says to do.
+    pub(super) async fn erase_untold(&self, site: usize) -> Option<()> {
+        let listing = self.list(site).await?;
+        let mut keys = listing.keys("");
+        keys.retain(|key| {
+            let history = self.history.borrow();
+            let is_old = |id: &str| history.written.get(id).is_some_and(|it| it.body.is_some() && !it.follows_erasure);
+            history.sites[1 - site].erased_alone.contains(*key) && listing.versions(key).iter().any(|it| is_old(&it.id))
+        });
+        keys.iter().for_each(|key| self.excuse(Exemption::ErasedBetweenPairs, key));
+        self.erase(site, &keys).await;
+        Some(())
     }
 
     /// Erases again the keys of which a site's erasures have listed a version as kept, as the manual says to do.

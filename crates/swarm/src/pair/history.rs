@@ -97,6 +97,8 @@ pub(super) struct SiteHistory {
     pub(super) deleted_ids: BTreeSet<String>,
     /// The keys whose erasure its operator has ordered, each with the time of the last order.
     pub(super) erased: BTreeMap<String, u64>,
+    /// Those that it has erased between two pairs, together with no version that both sites were known to have.
+    pub(super) erased_alone: BTreeSet<String>,
     /// The ids that it had when it last became a source, and that the other site has not been seen to have since. A pairing sends
     /// them all, also those that the other site had once and has deleted. So does a failover with the versions whose deletion the
     /// other site had not reported.

@@ -254,6 +254,7 @@ impl Pair {
         for site in 0..2 {
             self.repeat_erasures(site).await;
             self.erase_latecomers(site).await;
+            self.erase_untold(site).await;
         }
         self.erase_spared(1 - standby).await;
         let has_no_gap = async || {

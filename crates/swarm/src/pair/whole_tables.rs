@@ -55,10 +55,18 @@ impl Pair {
         if self.flaws(site).await.is_empty() || !self.accepts_writes(site).await {
             return;
         }
-        let flaws = self.flaws(site).await;
-        if !self.accepts_writes(site).await {
-            return;
+        // A flaw of a log keeps its later commits from being read, so the tables are read again after each one.
+        loop {
+            let flaws = self.flaws(site).await;
+            if !self.accepts_writes(site).await || !self.judge_flaws(site, warning, flaws) {
+                return;
+            }
         }
+    }
+
+    /// Reports or excuses flaws of a site that accepts writes. Returns whether any was new.
+    fn judge_flaws(&self, site: usize, warning: Warning, flaws: Vec<Flaw>) -> bool {
+        let mut has_new = false;
         for Flaw { key, text, .. } in flaws {
             let is_deleted = self.history.borrow().is_rewritten(&key);
             let is_changed_by_id = self.history.borrow().changed_by_id.contains(&key);
@@ -70,8 +78,9 @@ impl Pair {
                 () if warning.is_first_copy && is_deleted => self.excuse(Exemption::FirstCopy, &key),
                 () => self.find(Oracle::Tables, format!("{} accepts writes, but {text}", NAMES[site])),
             }
-            self.history.borrow_mut().excused_files.insert(key);
+            has_new |= self.history.borrow_mut().excused_files.insert(key);
         }
+        has_new
     }
 
     /// Returns whether a standby's flaw would outlast a takeover, and no exemption would then excuse it.
