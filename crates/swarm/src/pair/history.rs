@@ -101,7 +101,7 @@ pub(super) struct SiteHistory {
     pub(super) erased_alone: BTreeSet<String>,
     /// The ids that it had when it last became a source, and that the other site has not been seen to have since. A pairing sends
     /// them all, also those that the other site had once and has deleted. So does a failover with the versions whose deletion the
-    /// other site had not reported.
+    /// other site had not reported. Versions that the other site had lost when it took the writes count too.
     pub(super) offered: BTreeSet<String>,
     /// The ids that its clients have deleted since it took the writes, each with its time.
     deletions: Vec<(String, u64)>,
@@ -197,8 +197,11 @@ impl History {
         }
     }
 
-    /// Notes that a site has taken the writes.
+    /// Notes that a site has taken the writes. The other site may have been about to send again what this one has lost.
     pub(super) fn note_takeover(&mut self, site: usize) {
+        let lacking = &self.sites[1 - site].listed - &self.sites[site].listed;
+        let lost = Vec::from_iter(lacking.into_iter().filter(|id| self.sites[site].seen_ms.contains_key(id)));
+        self.sites[1 - site].offered.extend(lost);
         self.sites[site].is_superseded = false;
         self.sites[site].deletions.clear();
     }
