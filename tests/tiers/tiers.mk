@@ -13,7 +13,7 @@ QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
 CI_STAGES := ci-tools= unit-ci=4 clients-ci=6.5 faults-ci=4.5 console-ci=1 ++tooling alone-ci=2.5 +sim-ci +sim-faults chaos-ci=1.5
 USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=9 \
-	clients-shared=7 faults-shared=17 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=20 swarm-routine=5 swarm-sites=5
+	clients-shared=7 faults-shared=17 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=20 swarm-routine=5 swarm-sites=8
 SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +monitoring-rules clients-system=1.5 ++minio \
 	faults-system=1.5 ++unit-root system-alone=3.5 vault=1.5 chaos=7
 
