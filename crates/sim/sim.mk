@@ -27,7 +27,7 @@ swarm-routine: programs ## Simulate 40 short days of three backup agents' routin
 	@$(SWARM) seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),10) $(or $(ARGS),--first 1000000001)
 
 swarm-sites: programs ## Simulate 100 pairs of sites with tables, failovers and returns (SEEDS=n; ARGS='--first 2100001000': other seeds)
-	@$(SWARM) seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),100) $(or $(ARGS),--first 2100000001)
+	@$(SWARM) seeds $(if $(filter command line,$(origin SEEDS)),$(SEEDS),100) $(or $(ARGS),--first 2100400001)
 
 swarm-shrink: programs ## Find the fewest features, steps and incidents with which such a run still fails (SEED=7)
 	@$(SWARM) shrink $(or $(SEED),$(error say which run: make swarm-shrink SEED=7))
