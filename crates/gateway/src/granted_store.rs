@@ -425,6 +425,31 @@ impl Store {
         Ok(read_row(&self.client, bucket, key, None, body).await?.into_object())
     }
 
+    /// Lists the newest versions and delete markers of the granted key, for a table's pointer. The caller must not pass them on.
+    pub async fn history(&self, grant: &Grant, limit: u32) -> S3Result<Vec<ObjectRow>> {
+        let (bucket, key) = object_of(grant, &[Action::GetObject])?;
+        if grant.bucket().is_some_and(|row| row.rules().is_snapshot()) {
+            return Ok(Vec::new());
+        }
+        let query = VersionsQuery {
+            bucket,
+            prefix: key.into(),
+            delimiter: None,
+            after: None,
+            after_version: None,
+            after_modified: None,
+            limit,
+        };
+        let page = self.client.versions(query).await.map_err(listing_failure)?;
+        Ok(page.entries.into_iter().filter(|entry| entry.key == key).map(|entry| entry.row).collect())
+    }
+
+    /// Reads where the bytes of a version from [`Store::history`] are.
+    pub async fn version(&self, grant: &Grant, version: VersionId) -> S3Result<Option<ObjectView>> {
+        let (bucket, key) = object_of(grant, &[Action::GetObject])?;
+        Ok(read_row(&self.client, bucket, key, Some(version), true).await?.into_object())
+    }
+
     /// Starts to read the granted object.
     pub fn open(
         &self,

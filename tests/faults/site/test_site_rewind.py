@@ -1,10 +1,13 @@
 """A site that returns, and an erasure that the standby accepts, leave the tables of PyIceberg and delta-rs whole."""
 
 import io
+import json
+import uuid
 
 import pyarrow
 import pyarrow.parquet
 import pytest
+from pyiceberg.exceptions import BadRequestError
 
 from paired_sites import BUCKET, assert_equal_once_caught_up, gaps_of
 from polling import let_pass, polls, until
@@ -17,6 +20,7 @@ TABLE = "sales.iceberg"
 CLEAN = ["table", "clean", BUCKET, TABLE, "--keep-snapshots", 1, "--older-than", "0s", "--confirm", BUCKET]
 REASON = ["--confirm", BUCKET, "--reason", "a request"]
 PERSON = "person-042"
+FIXED_POINTER = "fixed/metadata/version-hint.text"
 
 
 @pytest.fixture
@@ -283,26 +287,91 @@ class TestReturn:
         until(lambda: not [key for key in saigon.contents() if key.startswith("sales/")], "the purge has arrived", 30)
         assert saigon.catalog().pyiceberg().list_tables("sales") == []
 
-    def test_a_dropped_table_whose_successor_has_overtaken_the_catalog_can_be_dropped_again(self, begin):
-        hanoi, saigon = begin().sites
-        row = pyarrow.table({"number": [0]})
-        pointer = "fixed/metadata/version-hint.text"
+    def create_in_a_fixed_location(self, site, number):
+        row = pyarrow.table({"number": [number]})
+        site.catalog().pyiceberg().create_table(TABLE, row.schema, location=f"s3://{BUCKET}/fixed").append(row)
 
-        def create(site):
-            site.catalog().pyiceberg().create_table(TABLE, row.schema, location=f"s3://{BUCKET}/fixed").append(row)
+    def take_over_without_the_catalog(self, pair):
+        pair.cut()
+        pair.hanoi.delete("delta/held")
+        pair.hanoi.command("replication", "retry", BUCKET, "--give-up")
+        pair.saigon.fail_over()
+        pair.saigon.comes_to_take_writes()
 
-        create(hanoi)
+    def overtake_the_catalog(self, pair):
+        """Hanoi replaces a table by another one in its location. Only the new pointer reaches Saigon, which then takes over."""
+        hanoi, saigon = pair.sites
+        self.create_in_a_fixed_location(hanoi, 0)
         self.hold_the_catalog(hanoi, saigon)
         hanoi.catalog().pyiceberg().drop_table(TABLE)
-        create(hanoi)
-        until(lambda: saigon.get(pointer) == hanoi.get(pointer), "the new pointer has arrived", 30)
-        hanoi.cluster.kill_all()
-        saigon.fail_over()
-        saigon.comes_to_take_writes()
-        assert TABLE in str(saigon.command("table", "check", BUCKET, wanted=8))
-        saigon.catalog().pyiceberg().drop_table(TABLE)
-        create(saigon)
+        self.create_in_a_fixed_location(hanoi, 1)
+        until(lambda: saigon.get(FIXED_POINTER) == hanoi.get(FIXED_POINTER), "the new pointer has arrived", 30)
+        self.take_over_without_the_catalog(pair)
+        assert hanoi.iceberg_numbers() == [1]
         assert saigon.iceberg_numbers() == [0]
+
+    def test_a_table_whose_successor_has_overtaken_the_catalog_is_read_and_written(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        self.overtake_the_catalog(pair)
+        assert TABLE in str(saigon.command("table", "check", BUCKET, wanted=8))
+        saigon.append_to_iceberg(2)
+        saigon.command("table", "check", BUCKET)
+        reunite(pair)
+        assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == [0, 2]
+
+    def test_a_table_outlasts_its_successor_at_both_sites_if_the_catalog_loses(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        self.overtake_the_catalog(pair)
+        saigon.catalog().pyiceberg().create_namespace("other")
+        reunite(pair)
+        assert hanoi.iceberg_numbers() == saigon.iceberg_numbers() == [0]
+
+    def test_a_table_whose_successor_has_overtaken_the_catalog_can_be_dropped_again(self, begin):
+        pair = begin()
+        _, saigon = pair.sites
+        self.overtake_the_catalog(pair)
+        saigon.catalog().pyiceberg().drop_table(TABLE)
+        self.create_in_a_fixed_location(saigon, 2)
+        assert saigon.iceberg_numbers() == [2]
+
+    def test_a_table_is_found_below_a_view_but_not_below_a_hadoop_table(self, begin):
+        hanoi, _ = begin().sites
+        self.create_in_a_fixed_location(hanoi, 0)
+        table = json.loads(hanoi.get(hanoi.catalog().key_of(iceberg(hanoi).metadata_location)))
+        version = {"version-id": 1, "schema-id": 0, "timestamp-ms": 1, "summary": {}, "default-namespace": []}
+        view = {
+            "view-uuid": str(uuid.uuid4()),
+            "format-version": 1,
+            "location": table["location"],
+            "schemas": table["schemas"],
+            "current-version-id": 1,
+            "versions": [version | {"representations": [{"type": "sql", "sql": "SELECT 1", "dialect": "spark"}]}],
+            "version-log": [],
+        }
+        hanoi.put("fixed/metadata/00002-a.metadata.json", json.dumps(view).encode())
+        hanoi.put(FIXED_POINTER, b"00002-a")
+        assert hanoi.iceberg_numbers() == [0]
+        hanoi.put("fixed/metadata/v1.metadata.json", json.dumps(table | {"table-uuid": str(uuid.uuid4())}).encode())
+        hanoi.put(FIXED_POINTER, b"1")
+        with pytest.raises(BadRequestError, match="another UUID"):
+            iceberg(hanoi)
+
+    def test_a_table_that_its_client_purges_is_whole_until_its_drop_arrives(self, begin):
+        pair = begin()
+        hanoi, saigon = pair.sites
+        self.create_in_a_fixed_location(hanoi, 0)
+        self.hold_the_catalog(hanoi, saigon)
+        hanoi.catalog().pyiceberg().drop_table(TABLE)
+        for key in hanoi.contents():
+            if key.startswith("fixed/"):
+                hanoi.delete(key)
+        until(lambda: saigon.get(FIXED_POINTER) == 404, "the pointer's deletion has arrived", 30)
+        self.take_over_without_the_catalog(pair)
+        assert saigon.iceberg_numbers() == [0]
+        saigon.append_to_iceberg(1)
+        assert saigon.iceberg_numbers() == [0, 1]
 
     def test_an_overwritten_file_loses_with_its_commits(self, begin):
         pair = begin()

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::entries::add_metadata;
 use super::error::CatalogResult;
-use super::warehouse::{Warehouse, unchanged};
+use super::warehouse::{Current, Warehouse, unchanged};
 use crate::ops::object::whole::Purpose;
 
 /// How often a commit is tried while other gateways win the race.
@@ -20,15 +20,15 @@ pub(super) async fn publish(
     warehouse: &mut Warehouse<'_>,
     location: &Location,
     metadata: &Metadata,
-    previous: Option<&(Pointer, Etag)>,
+    previous: Option<&Pointer>,
+    etag: Option<&Etag>,
     purpose: Purpose,
 ) -> CatalogResult<Option<Pointer>> {
-    let pointer = Pointer::after(previous.map(|(pointer, _)| pointer), warehouse.inner.client.draw());
+    let pointer = Pointer::after(previous, warehouse.inner.client.draw());
     let key = location.file_key(&pointer);
     if !warehouse.put(&key, metadata.to_bytes()?, None, purpose).await? {
         return Ok(None);
     }
-    let etag = previous.map(|(_, etag)| etag);
     let written = warehouse.put(&location.pointer_key(), pointer.text().into(), etag, purpose).await;
     if written.as_ref().map_or_else(|error| !error.may_have_written, |is_written| !is_written) {
         // A reader that takes the file with the highest number would see a commit that has failed.
@@ -55,16 +55,17 @@ pub(super) async fn commit(
         warehouse.pause(lost).await?;
         let entry = warehouse.find(kind, name).await?;
         let pointer_key = entry.location.pointer_key();
-        let (_, etag) = warehouse.pointer(name, &entry).await?;
-        warehouse.authorise(Action::PutObject, &pointer_key, Some(&unchanged(Some(&etag)))).await?;
+        let etag = warehouse.pointer_at(&entry.location).await?.map(|(_, etag)| etag);
+        warehouse.authorise(Action::PutObject, &pointer_key, Some(&unchanged(etag.as_ref()))).await?;
         let turn = warehouse.turn(&pointer_key).await?;
-        let (current, loaded) = warehouse.current(name, &entry).await?;
+        let Current { pointer, etag, loaded } = warehouse.current(name, &entry).await?;
         let next = commit.apply(loaded.metadata, &loaded.url, warehouse.now_ms())?;
         if commit.is_empty() {
             return Ok(committed(next.metadata, loaded.url));
         }
         let purpose = if next.only_expires { Purpose::Cleanup } else { Purpose::Other };
-        if let Some(pointer) = publish(warehouse, &entry.location, &next.metadata, Some(&current), purpose).await? {
+        let published = publish(warehouse, &entry.location, &next.metadata, Some(&pointer), etag.as_ref(), purpose);
+        if let Some(pointer) = published.await? {
             drop(turn);
             delete_obsolete(warehouse, &entry.location, &next.obsolete_files).await;
             return Ok(committed(next.metadata, warehouse.url(&entry.location.file_key(&pointer))));

@@ -1,6 +1,5 @@
 //! The endpoints that give a table or a view its name: create, the first commit of a staged table, and register.
 
-use http::StatusCode;
 use plinth_iam::Action;
 use plinth_protocol::object::Etag;
 use plinth_tables::json::field;
@@ -58,8 +57,8 @@ async fn establish(
     // The pointer is read before the index: a commit under a name that appears in between then fails its replacement.
     let old = leftover(warehouse, location).await;
     warehouse.index().await?.index.check_free(name, location)?;
-    let old = old?;
-    let Some(own) = publish(warehouse, location, metadata, old.as_ref(), Purpose::Other).await? else {
+    let (old, etag) = old?.unzip();
+    let Some(own) = publish(warehouse, location, metadata, old.as_ref(), etag.as_ref(), Purpose::Other).await? else {
         // A 409 would be wrong if this request is a repetition, and the first is about to enter the name.
         return Err(match warehouse.allows(Action::GetObject, &location.pointer_key()).await? {
             true => CatalogError::unavailable("Another request is creating a table at this location. Try again."),
@@ -77,7 +76,7 @@ async fn establish(
             if warehouse.index().await?.index.named().any(|(_, known)| known == entry) {
                 return Err(CatalogError::unavailable("Somebody has registered the new table meanwhile."));
             }
-            withdraw(warehouse, location, &own, old.map(|(pointer, _)| pointer)).await;
+            withdraw(warehouse, location, &own, old).await;
             Err(error)
         }
     }
@@ -97,7 +96,7 @@ async fn reclaim(warehouse: &mut Warehouse<'_>, entry: &Entry, own: &Pointer) ->
                 return Ok(());
             }
             match warehouse.metadata_of(entry, pointer).await {
-                Err(error) if error.status == StatusCode::BAD_REQUEST => {}
+                Err(error) if error.is_invalid() => {}
                 committed_since => return committed_since.map(drop),
             }
         }

@@ -41,7 +41,7 @@ pub(super) async fn readable(warehouse: &mut Warehouse<'_>, kind: Kind, name: &N
 /// Loads a table or a view.
 pub(super) async fn load(warehouse: &mut Warehouse<'_>, kind: Kind, name: &Name) -> CatalogResult<Value> {
     let entry = warehouse.find(kind, name).await?;
-    let (_, loaded) = warehouse.current(name, &entry).await?;
+    let loaded = warehouse.current(name, &entry).await?.loaded;
     let mut answer = settings(warehouse, name, &entry).await?;
     add_metadata(&mut answer, loaded.metadata, Some(loaded.url));
     Ok(answer)

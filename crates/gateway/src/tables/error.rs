@@ -34,6 +34,11 @@ impl CatalogError {
         Self::new(StatusCode::BAD_REQUEST, "BadRequestException", message)
     }
 
+    /// Returns whether the request or a stored document is at fault.
+    pub fn is_invalid(&self) -> bool {
+        self.status == StatusCode::BAD_REQUEST
+    }
+
     /// The sender has no token that works.
     pub fn unauthorised(message: &str) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, "NotAuthorizedException", message)

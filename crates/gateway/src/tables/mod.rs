@@ -9,6 +9,7 @@ mod entries;
 mod error;
 pub(crate) mod index_cache;
 mod namespaces;
+mod overtaken;
 mod ownership;
 mod request;
 mod routes;

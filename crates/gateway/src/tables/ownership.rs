@@ -128,7 +128,7 @@ pub(super) async fn check_purge(warehouse: &mut Warehouse<'_>, name: &Name, entr
         return refusal(&format!("The location has {path:?}, which is older than the table."));
     }
     match warehouse.current(name, entry).await {
-        Ok((_, loaded)) if !loaded.metadata.allows_garbage_collection() => {
+        Ok(current) if !current.loaded.metadata.allows_garbage_collection() => {
             refusal("The table has gc.enabled=false, so other tables may use its files.")
         }
         Err(error) if error.status.is_server_error() => Err(error),

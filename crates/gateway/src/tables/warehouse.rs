@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use super::error::{CatalogError, CatalogResult};
 use super::index_cache::StoredIndex;
+use super::overtaken;
 use super::turns::Turn;
 use crate::auth::access::Access;
 use crate::call::Inner;
@@ -48,9 +49,27 @@ pub(super) struct Warehouse<'a> {
 /// A metadata file as it was read.
 pub(super) struct Loaded {
     pub metadata: Metadata,
+    pub kind: Kind,
     pub url: String,
+    /// The length of the unpacked file.
+    pub bytes: usize,
     /// Covers the parsed metadata in the budget for bodies.
     pub _reservation: Reservation,
+}
+
+impl Loaded {
+    /// Returns whether it has the UUID of an entry.
+    pub fn is_of(&self, entry: &Entry) -> bool {
+        self.metadata.uuid().eq_ignore_ascii_case(&entry.uuid)
+    }
+}
+
+/// The present state of a table or a view.
+pub(super) struct Current {
+    pub pointer: Pointer,
+    /// The ETag of the object that a commit replaces, if the pointer's key has one.
+    pub etag: Option<Etag>,
+    pub loaded: Loaded,
 }
 
 /// An index with a change that is not written yet.
@@ -137,7 +156,8 @@ impl Warehouse<'_> {
         self.inner.admission.admit_answer(bytes, &self.tenant)
     }
 
-    async fn content(
+    /// Reads a granted object, unless it is larger than `bytes_max`.
+    pub async fn content(
         &self,
         grant: &Grant,
         view: &ObjectView,
@@ -267,28 +287,33 @@ impl Warehouse<'_> {
         Ok(Some((Pointer::parse(&content)?, view.row.etag)))
     }
 
-    /// Reads the pointer of a name that was found.
-    pub async fn pointer(&mut self, name: &Name, entry: &Entry) -> CatalogResult<(Pointer, Etag)> {
-        if let Some(found) = self.pointer_at(&entry.location).await? {
-            return Ok(found);
+    /// Reads the pointer and the metadata of a name that was found.
+    pub async fn current(&mut self, name: &Name, entry: &Entry) -> CatalogResult<Current> {
+        let error = match self.by_current_pointer(name, entry).await {
+            Err(error) if error.is_invalid() => error,
+            read => return read,
+        };
+        match Box::pin(overtaken::find(self, name, entry)).await {
+            Ok(Some(current)) => Ok(current),
+            Err(other) if !other.is_invalid() => Err(other),
+            Ok(None) | Err(_) => Err(error),
         }
-        if self.index().await?.index.get(name) != Some(entry) {
-            return Err(entry.kind.missing(name).into());
-        }
-        Err(CatalogError::invalid(&format!("{} is missing. Recover {name}, or drop it.", entry.location.pointer_key())))
     }
 
-    /// Reads the pointer and the metadata of a name that was found.
-    pub async fn current(&mut self, name: &Name, entry: &Entry) -> CatalogResult<((Pointer, Etag), Loaded)> {
-        let mut current = self.pointer(name, entry).await?;
+    async fn by_current_pointer(&mut self, name: &Name, entry: &Entry) -> CatalogResult<Current> {
+        let mut found = self.pointer_at(&entry.location).await?;
         for _ in 0..LOADS_MAX {
-            let error = match self.metadata_of(entry, &current.0).await {
-                Ok(loaded) => return Ok((current, loaded)),
+            let Some((pointer, etag)) = found else {
+                let key = entry.location.pointer_key();
+                return Err(CatalogError::invalid(&format!("{key} is missing. Recover {name}, or drop it.")));
+            };
+            let error = match self.metadata_of(entry, &pointer).await {
+                Ok(loaded) => return Ok(Current { pointer, etag: Some(etag), loaded }),
                 Err(error) => error,
             };
             // Later commits may have deleted the file.
-            let read = std::mem::replace(&mut current, self.pointer(name, entry).await?);
-            if read.0 == current.0 {
+            found = self.pointer_at(&entry.location).await?;
+            if found.as_ref().is_some_and(|(now, _)| *now == pointer) {
                 return Err(error);
             }
         }
@@ -307,13 +332,13 @@ impl Warehouse<'_> {
         if metadata.location(self.bucket)? != *location {
             return Err(CatalogError::invalid(&format!("{key} names another location than its own.")));
         }
-        Ok(Loaded { metadata, url: self.url(&key), _reservation: reservation })
+        Ok(Loaded { metadata, kind, url: self.url(&key), bytes: content.len(), _reservation: reservation })
     }
 
     /// Reads the metadata file that the pointer of an entry names.
     pub async fn metadata_of(&mut self, entry: &Entry, pointer: &Pointer) -> CatalogResult<Loaded> {
         let loaded = self.metadata(entry.kind, &entry.location, pointer).await?;
-        if !loaded.metadata.uuid().eq_ignore_ascii_case(&entry.uuid) {
+        if !loaded.is_of(entry) {
             return Err(CatalogError::invalid(&format!("{} has another UUID than the index.", loaded.url)));
         }
         Ok(loaded)

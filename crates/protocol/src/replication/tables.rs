@@ -33,11 +33,17 @@ pub fn is_delta_or_iceberg_commit(key: &str) -> bool {
     key.contains(DELTA_LOG) || ICEBERG_COMMIT_ENDINGS.iter().any(|ending| key.ends_with(ending))
 }
 
-/// Returns whether a key is an Iceberg commit of a table whose folder ends in a UUID, with or without hyphens. The catalog purges
-/// only such folders, and no later table takes their place.
+/// Returns whether a key is an Iceberg commit that no later table writes again, because its table's folder or its own name ends in
+/// a UUID. The catalog purges only such folders, and clients purge such files wherever their table is.
 pub fn is_purgeable_commit(key: &str) -> bool {
-    let table = commit_folder(key).and_then(|folder| parent_of(folder, ICEBERG_METADATA)?.strip_suffix('/'));
-    let ending = table.unwrap_or_default().bytes().rev().filter(|byte| *byte != b'-');
+    let Some(table) = commit_folder(key).and_then(|folder| parent_of(folder, ICEBERG_METADATA)) else { return false };
+    let name = name_of(key).split('.').next().unwrap_or_default();
+    ends_in_uuid(table.trim_end_matches('/')) || ends_in_uuid(name)
+}
+
+/// Returns whether a text ends in a UUID, with or without hyphens.
+fn ends_in_uuid(text: &str) -> bool {
+    let ending = text.bytes().rev().filter(|byte| *byte != b'-');
     ending.take(UUID_DIGITS).filter(u8::is_ascii_hexdigit).count() == UUID_DIGITS
 }
 
@@ -162,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_commits_below_a_uuid_are_purgeable() {
+    fn only_the_commits_with_a_uuid_are_purgeable() {
         let uuid = "0199f0c4-7d1e-7c55-9a3b-5f2e8d6c1b40";
         for folder in [format!("db/t-{uuid}"), format!("t-{}", uuid.replace('-', ""))] {
             let is_purgeable = |path| is_purgeable_commit(&format!("{folder}/{path}"));
@@ -171,10 +177,11 @@ mod tests {
                 !["metadata/a.avro", "_delta_log/1.json", "t/metadata/v1.metadata.json"].into_iter().any(is_purgeable)
             );
         }
-        assert!(
-            !is_purgeable_commit("metadata/version-hint.text")
-                && !is_purgeable_commit("cafe/metadata/version-hint.text")
-        );
+        for ending in [".metadata.json", ".gz.metadata.json"] {
+            assert!(is_purgeable_commit(&format!("fixed/metadata/00003-{uuid}{ending}")));
+        }
+        let reused = ["metadata/version-hint.text", "cafe/metadata/version-hint.text", "t/metadata/v1.metadata.json"];
+        assert!(!reused.into_iter().any(is_purgeable_commit));
     }
 
     #[test]

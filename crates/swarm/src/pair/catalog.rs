@@ -7,15 +7,24 @@ use super::tables::Flaw;
 use crate::dice::Dice;
 
 const CATALOG_KEY: &str = "~catalog";
-/// The keys in a table's folder, in the order in which they are written, and in which a purge lists them.
-const TABLE_KEYS: [&str; 3] = ["data/0.parquet", "metadata/0-a.metadata.json", "metadata/version-hint.text"];
+const POINTER_PATH: &str = "metadata/version-hint.text";
+/// How the folder of a table begins whose creator has chosen it. The other folders end in a UUID.
+const CHOSEN_FOLDER: &str = "listed-at-";
+
+/// Returns the keys of a table, in the order in which they are written, and in which a purge lists them.
+fn table_keys(folder: &str) -> [String; 3] {
+    let metadata = format!("metadata/0-{:032x}.metadata.json", 0);
+    ["data/0.parquet", &metadata, POINTER_PATH].map(|path| format!("{folder}{path}"))
+}
 
 impl Pair {
-    /// Creates a table in a folder that ends in its UUID, and lists it in the place of any other.
+    /// Creates a table in a new folder, and lists it in the place of any other.
     pub(super) async fn create_listed(&self, dice: &Dice, site: usize) -> Option<()> {
-        let folder = format!("listed-{:032x}/", self.history.borrow_mut().next_serial());
-        for key in TABLE_KEYS {
-            self.write(site, &format!("{folder}{key}"), content(dice)).await?;
+        let serial = self.history.borrow_mut().next_serial();
+        let is_chosen = serial.is_multiple_of(2);
+        let folder = if is_chosen { format!("{CHOSEN_FOLDER}{serial}/") } else { format!("listed-{serial:032x}/") };
+        for key in table_keys(&folder) {
+            self.write(site, &key, content(dice)).await?;
         }
         self.write(site, CATALOG_KEY, Some(folder.into())).await
     }
@@ -24,8 +33,8 @@ impl Pair {
     pub(super) async fn purge_listed(&self, site: usize) -> Option<()> {
         let (folder, _) = self.listed_table(&self.list(site).await?)?;
         self.write(site, CATALOG_KEY, Some("".into())).await?;
-        for key in TABLE_KEYS {
-            self.write(site, &format!("{folder}{key}"), None).await?;
+        for key in table_keys(&folder) {
+            self.write(site, &key, None).await?;
         }
         Some(())
     }
@@ -41,7 +50,9 @@ impl Pair {
     pub(super) fn catalog_flaws(&self, listing: &Listing) -> Vec<Flaw> {
         let Some((folder, id)) = self.listed_table(listing) else { return Vec::new() };
         let history = self.history.borrow();
-        let keys = TABLE_KEYS.iter().map(|key| format!("{folder}{key}"));
+        // In a chosen folder the pointer's deletion may arrive early. The real catalog then reads the version below it.
+        let is_needed = |key: &String| !(folder.starts_with(CHOSEN_FOLDER) && key.ends_with(POINTER_PATH));
+        let keys = table_keys(&folder).into_iter().filter(is_needed);
         let missing = keys.filter(|key| listing.served(key).is_none() && !history.excused_files.contains(key));
         missing
             .map(|key| Flaw { lacked_by: Some(id.clone()), ..Flaw::new(&key, "is missing from a listed table") })

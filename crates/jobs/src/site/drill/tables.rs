@@ -190,7 +190,7 @@ impl Reader<'_> {
             Pointer::parse(&self.read(&location.pointer_key(), POINTER_BYTES_MAX).await?).map_err(|_| UNREADABLE)?;
         let metadata = self.read(&location.file_key(&pointer), METADATA_BYTES_MAX).await?;
         let metadata = Metadata::parse(entry.kind, &metadata).map_err(|_| UNREADABLE)?;
-        // The catalog refuses to load such a table: its own metadata is missing.
+        // Such a table hangs on an earlier version of its pointer, which may expire.
         if !metadata.uuid().eq_ignore_ascii_case(&entry.uuid) {
             return Err(Flaw::Lacks([location.pointer_key()].into()));
         }
