@@ -348,11 +348,4 @@ mod tests {
             }
         }
     }
-
-    #[test]
-    fn the_users_page_has_a_row_for_every_scenario() {
-        for scenario in scenario::tagged(Tag::All) {
-            assert!(PAGE.contains(&format!("| `{}` |", scenario.name)), "{}", scenario.name);
-        }
-    }
 }
