@@ -154,3 +154,8 @@ fn a_purge_waits_for_a_catalog_that_has_failed() {
 fn a_standby_is_not_complete_while_an_old_delete_marker_is_on_its_way_after_a_failback() {
     passes("2100200027");
 }
+
+#[test]
+fn a_commit_that_lacks_an_undeleted_file_arrives_only_after_its_gap_is_listed() {
+    passes("2100600233");
+}

@@ -112,15 +112,28 @@ pub(super) struct Checks {
     reviewed: BTreeMap<(GroupId, BucketId), LaneCount>,
     /// The same counters for the reviews that are in progress.
     reviewing: BTreeMap<(GroupId, BucketId), LaneCount>,
-    /// The buckets whose refused changes are counted in the last progress report. The standby receives that report
-    /// before the next checks.
-    pub reported_refusals: BTreeSet<BucketId>,
+    /// The standby receives the last progress report before the next checks.
+    pub reported: Reported,
 }
 
-/// Returns the buckets whose queues count refused changes.
-pub(super) fn buckets_with_refusals(queues: &[(GroupId, CopyQueue)]) -> BTreeSet<BucketId> {
-    let has_some = |queue: &CopyQueue| [Lane::Failed, Lane::Stricter].iter().any(|it| queue.count(*it).versions > 0);
-    queues.iter().filter(|(_, queue)| has_some(queue)).map(|(_, queue)| queue.name.bucket).collect()
+/// The buckets for which a progress report lists certain gaps.
+#[derive(Default)]
+pub(super) struct Reported {
+    /// Changes that the standby has refused.
+    refusals: BTreeSet<BucketId>,
+    /// Keys that may differ.
+    doubts: BTreeSet<BucketId>,
+}
+
+impl Reported {
+    /// Returns what a report that is made from these queues lists.
+    pub fn of(queues: &[(GroupId, CopyQueue)]) -> Self {
+        let buckets_with = |lanes: &[Lane]| {
+            let has_some = |queue: &CopyQueue| lanes.iter().any(|lane| queue.count(*lane).versions > 0);
+            queues.iter().filter(|(_, queue)| has_some(queue)).map(|(_, queue)| queue.name.bucket).collect()
+        };
+        Reported { refusals: buckets_with(&[Lane::Failed, Lane::Stricter]), doubts: buckets_with(&[Lane::Doubted]) }
+    }
 }
 
 impl Checks {
@@ -192,7 +205,7 @@ impl Checks {
     async fn check(&self, peer: &Peer<'_>, row: &BucketRow, all: Vec<NotedKey>) -> Result<usize, Failure> {
         let mut settled = 0;
         for some in all.chunks(KEY_STEPS_MAX) {
-            settled += check_batch(peer, row, some, self.reported_refusals.contains(&row.bucket)).await?;
+            settled += check_batch(peer, row, some, &self.reported).await?;
         }
         Ok(settled)
     }
@@ -225,11 +238,13 @@ async fn check_batch(
     peer: &Peer<'_>,
     row: &BucketRow,
     all: &[NotedKey],
-    has_reported_refusals: bool,
+    reported: &Reported,
 ) -> Result<usize, Failure> {
     let client = peer.client;
     let site = peer.site.bucket(&row.name, &row.owner).destination;
     let keys: Vec<String> = all.iter().map(|noted| noted.key.clone()).collect();
+    let has_reported_refusals = reported.refusals.contains(&row.bucket);
+    let has_reported_doubts = reported.doubts.contains(&row.bucket);
 
     // The standby must be read first, as the top of this file explains.
     let their_latest = peer.latest(&row.name, &keys).await?;
@@ -247,7 +262,8 @@ async fn check_batch(
             Verdict::Wait => continue,
             Verdict::MoveToDoubted => {
                 own_steps.push(step(KeyAction::Doubt));
-                own_steps.extend(noted.note.clone().map(KeyAction::Forget).map(step));
+                // The commits that the note releases may lack this key's file, so the standby must list the gap before they arrive.
+                own_steps.extend(noted.note.clone().filter(|_| has_reported_doubts).map(KeyAction::Forget).map(step));
                 continue;
             }
             Verdict::Restate(id) => {

@@ -5,7 +5,7 @@
 //! queue, and later among the standby's gaps. The queue is read first, so that a key which moves between the two reads
 //! is not missed.
 
-use super::checks::{Checks, buckets_with_refusals};
+use super::checks::{Checks, Reported};
 use super::current::Comparisons;
 use super::peer::Peer;
 use super::progress::{self, Observations};
@@ -151,7 +151,7 @@ impl Leader {
         self.sent.take_if(|_| wants_copy);
 
         // Measure the progress, and store it.
-        let refusals = buckets_with_refusals(&queues);
+        let reported = Reported::of(&queues);
         let observed = Observations {
             read_ms,
             last_complete_ms: last.complete_ms,
@@ -173,7 +173,7 @@ impl Leader {
         has_more |=
             progress.complete_ms.is_some() != last.complete_ms.is_some() || progress.gaps.len() != last.gaps.len();
         client.report_site(SiteReport::Progress(progress)).await?;
-        self.checks.reported_refusals = refusals;
+        self.checks.reported = reported;
         Ok(has_more)
     }
 
