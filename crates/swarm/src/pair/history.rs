@@ -87,6 +87,8 @@ pub(super) struct SiteHistory {
     listed_ms: u64,
     /// The keys of which it has lost a version and got it again, since it last began a return.
     regained: BTreeSet<String>,
+    /// The ids that it has lost and got again, each with its time, until it is called complete beyond that time.
+    pub(super) regained_ms: BTreeMap<String, u64>,
     /// The tags and legal holds that the tagged object has had.
     pub(super) tagged: Answers,
     /// Whether its clients have changed the tagged object.
@@ -101,7 +103,8 @@ pub(super) struct SiteHistory {
     pub(super) erased_alone: BTreeSet<String>,
     /// The ids that it had when it last became a source, and that the other site has not been seen to have since. A pairing sends
     /// them all, also those that the other site had once and has deleted. So does a failover with the versions whose deletion the
-    /// other site had not reported. Versions that the other site had lost when it took the writes count too.
+    /// other site had not reported. Versions that the other site had lost when it took the writes count too. What is
+    /// unsent stays so when the site becomes the standby of a new pair.
     pub(super) offered: BTreeSet<String>,
     /// The ids that its clients have deleted since it took the writes, each with its time.
     deletions: Vec<(String, u64)>,
@@ -121,6 +124,7 @@ impl SiteHistory {
             let seen_ms = *self.seen_ms.entry(entry.id.clone()).or_insert(now_ms);
             if seen_ms < self.listed_ms && !self.listed.contains(&entry.id) {
                 self.regained.insert(entry.key.clone());
+                self.regained_ms.insert(entry.id.clone(), now_ms);
             }
         }
         self.listed = listing.ids();
@@ -197,11 +201,13 @@ impl History {
         }
     }
 
-    /// Notes that a site has taken the writes. The other site may have been about to send again what this one has lost.
+    /// Notes that a site has taken the writes. The other site may have been about to send again what this one has lost, or may not
+    /// have heard that it has arrived again.
     pub(super) fn note_takeover(&mut self, site: usize) {
         let lacking = &self.sites[1 - site].listed - &self.sites[site].listed;
         let lost = Vec::from_iter(lacking.into_iter().filter(|id| self.sites[site].seen_ms.contains_key(id)));
-        self.sites[1 - site].offered.extend(lost);
+        let regained = std::mem::take(&mut self.sites[site].regained_ms).into_keys();
+        self.sites[1 - site].offered.extend(lost.into_iter().chain(regained));
         self.sites[site].is_superseded = false;
         self.sites[site].deletions.clear();
     }

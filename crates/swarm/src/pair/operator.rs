@@ -133,7 +133,6 @@ impl Pair {
         }
         let offered = &self.list(source).await?.ids() - &self.list(1 - source).await.unwrap_or_default().ids();
         self.history.borrow_mut().sites[source].offered = offered;
-        self.history.borrow_mut().sites[1 - source].offered.clear();
         self.history.borrow_mut().note_return(1 - source);
         let file = self.folder.path().join(format!("secret-{}", self.now_ms()));
         for (site, side) in [(1 - source, "standby"), (source, "source")] {

@@ -91,6 +91,7 @@ impl Pair {
         let shared = &one.ids() & &other.ids();
         for site in history.sites.iter_mut().filter(|_| status.counted("unsent") == 0) {
             site.offered.retain(|id| !shared.contains(id));
+            site.regained_ms.retain(|_, ms| *ms >= since_ms);
         }
         for (id, written) in &mut history.written {
             let has_arrived = history.sites.iter().all(|site| site.seen_ms.get(id).is_some_and(|ms| *ms < since_ms));

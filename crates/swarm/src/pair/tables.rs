@@ -31,11 +31,13 @@ pub(super) struct Flaw {
     pub(super) text: String,
     /// For a missing file, the id of the version that makes its commit the newest, unless a takeover would uncover another commit.
     pub(super) lacked_by: Option<String>,
+    /// For a file that a later commit has overwritten, the key of the newest commit.
+    pub(super) overtaken: Option<String>,
 }
 
 impl Flaw {
     pub(super) fn new(key: &str, what: &str) -> Flaw {
-        Flaw { key: key.into(), text: format!("{key} {what}"), lacked_by: None }
+        Flaw { key: key.into(), text: format!("{key} {what}"), lacked_by: None, overtaken: None }
     }
 }
 
@@ -105,7 +107,7 @@ impl Table<'_> {
     pub(super) fn lack(&self, listing: &Listing, commit: &str, file: &str) -> Flaw {
         let id = if self.has_pointer() { listing.served(&self.pointer()) } else { listing.served(commit) };
         let lacked_by = id.filter(|_| !self.has_covered_commit(listing)).map(String::from);
-        Flaw { key: file.into(), text: format!("{commit} lacks {file}"), lacked_by }
+        Flaw { key: file.into(), text: format!("{commit} lacks {file}"), lacked_by, overtaken: None }
     }
 
     /// Returns whether a commit of the other site has arrived below a delete marker that only this site has. A takeover first removes

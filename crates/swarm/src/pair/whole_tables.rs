@@ -39,6 +39,7 @@ impl Pair {
                     };
                     for file in commit.files.iter().filter(|file| listing.served(file).is_some_and(is_uncommitted)) {
                         let flaw = Flaw::new(file, &format!("is of another commit than {key}"));
+                        let flaw = Flaw { overtaken: Some(key.clone()), ..flaw };
                         all.extend((!history.excused_files.contains(file)).then_some(flaw));
                     }
                     let missing = commit.files.into_iter().filter(is_missing);
@@ -67,12 +68,12 @@ impl Pair {
     /// Reports or excuses flaws of a site that accepts writes. Returns whether any was new.
     fn judge_flaws(&self, site: usize, warning: Warning, flaws: Vec<Flaw>) -> bool {
         let mut has_new = false;
-        for Flaw { key, text, .. } in flaws {
+        for Flaw { key, text, overtaken, .. } in flaws {
             let is_deleted = self.history.borrow().is_rewritten(&key);
             let is_changed_by_id = self.history.borrow().changed_by_id.contains(&key);
             // A commit that the rule has deleted without a trace can be surplus. A file that the rule has deleted is never needed.
-            let is_listed =
-                is_changed_by_id || key.ends_with(".json") && warning.has_surplus && self.may_have_vanished(&key);
+            let is_surplus = |key: &str| key.ends_with(".json") && warning.has_surplus && self.may_have_vanished(key);
+            let is_listed = is_changed_by_id || is_surplus(&key) || overtaken.as_deref().is_some_and(is_surplus);
             match () {
                 () if warning.has_gaps && is_listed => self.excuse(Exemption::TakenOverWithGaps, &key),
                 () if warning.is_first_copy && is_deleted => self.excuse(Exemption::FirstCopy, &key),
