@@ -159,3 +159,8 @@ fn a_standby_is_not_complete_while_an_old_delete_marker_is_on_its_way_after_a_fa
 fn a_commit_that_lacks_an_undeleted_file_arrives_only_after_its_gap_is_listed() {
     passes("2100600233");
 }
+
+#[test]
+fn an_overwrite_loses_with_its_table_although_the_active_site_has_deleted_the_file() {
+    passes("2100700262");
+}

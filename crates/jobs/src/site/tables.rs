@@ -59,10 +59,14 @@ fn covering(versions: &[Version]) -> Vec<Loser<'_>> {
     all
 }
 
-/// Returns the unsent versions of one key that stand in the place of an object of the active site.
+/// Returns the unsent versions of one key that stand in the place of an object of the active site. A deleted object counts,
+/// because the active site may undelete it for its table.
 fn overwrites(versions: &[Version]) -> Vec<Loser<'_>> {
     let mut all = losers(versions, HybridTime(0));
-    all.retain(|Loser { version, winner, .. }| winner.is_some_and(|it| !it.marker && it.modified < version.modified));
+    let has_shared_object = versions.iter().any(|it| it.is_shared() && !it.marker);
+    all.retain(|Loser { version, winner, .. }| {
+        has_shared_object && winner.is_some_and(|it| it.modified < version.modified)
+    });
     all
 }
 
@@ -195,7 +199,8 @@ mod tests {
     fn a_file_of_a_losing_table_is_hidden_only_in_the_place_of_a_shared_one() {
         let count = |all| overwrites(&versions(all)).len();
         assert_eq!(count(&[("k", Unsent, 30, 30), ("k!", Unsent, 20, 20), ("k", Sent, 10, 10)]), 1);
-        assert_eq!(count(&[("k", Unsent, 30, 30), ("k!", Sent, 20, 20), ("k", Sent, 10, 10)]), 0);
+        assert_eq!(count(&[("k", Unsent, 30, 30), ("k!", Sent, 20, 20), ("k", Sent, 10, 10)]), 1);
+        assert_eq!(count(&[("k", Unsent, 30, 30), ("k!", Sent, 20, 20)]), 0);
         assert_eq!(count(&[("k", Theirs, 40, 40), ("k", Unsent, 30, 30)]), 0);
         assert_eq!(count(&[("k", Unsent, 30, 30)]), 0);
     }
