@@ -5,6 +5,7 @@ use plinth_protocol::object::Etag;
 use plinth_tables::{Commit, Error, Kind, Location, Metadata, Name, Pointer};
 use serde_json::{Value, json};
 
+use super::current;
 use super::entries::add_metadata;
 use super::error::CatalogResult;
 use super::warehouse::{Current, Warehouse, unchanged};
@@ -58,7 +59,7 @@ pub(super) async fn commit(
         let etag = warehouse.pointer_at(&entry.location).await?.map(|(_, etag)| etag);
         warehouse.authorise(Action::PutObject, &pointer_key, Some(&unchanged(etag.as_ref()))).await?;
         let turn = warehouse.turn(&pointer_key).await?;
-        let Current { pointer, etag, loaded } = warehouse.current(name, &entry).await?;
+        let Current { pointer, etag, loaded } = current::read(warehouse, name, &entry).await?;
         let next = commit.apply(loaded.metadata, &loaded.url, warehouse.now_ms())?;
         if commit.is_empty() {
             return Ok(committed(next.metadata, loaded.url));

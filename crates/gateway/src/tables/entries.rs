@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use super::error::{CatalogError, CatalogResult};
 use super::walk::Walk;
 use super::warehouse::Warehouse;
-use super::{namespaces, ownership, routes, tokens};
+use super::{current, namespaces, ownership, routes, tokens};
 use crate::error::{Code, S3Error};
 use crate::ops::object::whole;
 
@@ -41,7 +41,7 @@ pub(super) async fn readable(warehouse: &mut Warehouse<'_>, kind: Kind, name: &N
 /// Loads a table or a view.
 pub(super) async fn load(warehouse: &mut Warehouse<'_>, kind: Kind, name: &Name) -> CatalogResult<Value> {
     let entry = warehouse.find(kind, name).await?;
-    let loaded = warehouse.current(name, &entry).await?.loaded;
+    let loaded = current::read(warehouse, name, &entry).await?.loaded;
     let mut answer = settings(warehouse, name, &entry).await?;
     add_metadata(&mut answer, loaded.metadata, Some(loaded.url));
     Ok(answer)

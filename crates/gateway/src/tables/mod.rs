@@ -5,6 +5,7 @@
 
 mod commits;
 mod creations;
+mod current;
 mod entries;
 mod error;
 pub(crate) mod index_cache;

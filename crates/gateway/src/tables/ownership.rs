@@ -9,9 +9,9 @@ use plinth_protocol::object::versions::VersionsPage;
 use plinth_tables::{Entry, FolderAges, Location, Metadata, Name, TABLE_FOLDERS, uuid_of};
 
 use super::error::{CatalogError, CatalogResult};
-use super::tokens;
 use super::walk::Walk;
 use super::warehouse::{Warehouse, unchanged};
+use super::{current, tokens};
 
 /// The property in which a staged table carries its receipt to its first commit. By then its folder has its files.
 const RECEIPT_PROPERTY: &str = "plinth.staging-receipt";
@@ -127,7 +127,7 @@ pub(super) async fn check_purge(warehouse: &mut Warehouse<'_>, name: &Name, entr
     if let Some(path) = ages.foreign() {
         return refusal(&format!("The location has {path:?}, which is older than the table."));
     }
-    match warehouse.current(name, entry).await {
+    match current::read(warehouse, name, entry).await {
         Ok(current) if !current.loaded.metadata.allows_garbage_collection() => {
             refusal("The table has gc.enabled=false, so other tables may use its files.")
         }

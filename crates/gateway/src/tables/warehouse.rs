@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use super::error::{CatalogError, CatalogResult};
 use super::index_cache::StoredIndex;
-use super::overtaken;
 use super::turns::Turn;
 use crate::auth::access::Access;
 use crate::call::Inner;
@@ -26,8 +25,6 @@ use crate::usage::Bill;
 
 /// How often a change of the index is tried while other gateways win the race. Each gateway has one request in that race.
 const INDEX_TRIES_MAX: u32 = 200;
-/// How often a table is read while commits replace its metadata.
-const LOADS_MAX: u32 = 8;
 /// The longest pause after the first lost race. It doubles with each further one.
 const FIRST_PAUSE_MS: u64 = 20;
 
@@ -82,7 +79,7 @@ pub(super) struct ChangedIndex<T> {
 }
 
 /// Clients would read a 409 as a name that is taken.
-fn too_many_changes() -> CatalogError {
+pub(super) fn too_many_changes() -> CatalogError {
     CatalogError::unavailable("Too many others are making changes. Nothing was changed; try again.")
 }
 
@@ -285,39 +282,6 @@ impl Warehouse<'_> {
         let Some((grant, view)) = self.row(&location.pointer_key()).await? else { return Ok(None) };
         let (content, _) = self.content(&grant, &view, POINTER_BYTES_MAX).await?;
         Ok(Some((Pointer::parse(&content)?, view.row.etag)))
-    }
-
-    /// Reads the pointer and the metadata of a name that was found.
-    pub async fn current(&mut self, name: &Name, entry: &Entry) -> CatalogResult<Current> {
-        let error = match self.by_current_pointer(name, entry).await {
-            Err(error) if error.is_invalid() => error,
-            read => return read,
-        };
-        match Box::pin(overtaken::find(self, name, entry)).await {
-            Ok(Some(current)) => Ok(current),
-            Err(other) if !other.is_invalid() => Err(other),
-            Ok(None) | Err(_) => Err(error),
-        }
-    }
-
-    async fn by_current_pointer(&mut self, name: &Name, entry: &Entry) -> CatalogResult<Current> {
-        let mut found = self.pointer_at(&entry.location).await?;
-        for _ in 0..LOADS_MAX {
-            let Some((pointer, etag)) = found else {
-                let key = entry.location.pointer_key();
-                return Err(CatalogError::invalid(&format!("{key} is missing. Recover {name}, or drop it.")));
-            };
-            let error = match self.metadata_of(entry, &pointer).await {
-                Ok(loaded) => return Ok(Current { pointer, etag: Some(etag), loaded }),
-                Err(error) => error,
-            };
-            // Later commits may have deleted the file.
-            found = self.pointer_at(&entry.location).await?;
-            if found.as_ref().is_some_and(|(now, _)| *now == pointer) {
-                return Err(error);
-            }
-        }
-        Err(too_many_changes())
     }
 
     /// Reads a metadata file, which must be at home in its location.
