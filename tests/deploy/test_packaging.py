@@ -93,6 +93,10 @@ class TestContainers:
     def test_the_compose_file_is_valid(self, tools, tmp_path):
         root = debian_files(tools, "compose", "usr/bin/docker-compose")
         file = pathlib.Path(shutil.copy(DEPLOY / "container/compose.yaml", tmp_path))
+        # Compose reads the seccomp profile, which the first step in the file's header makes.
+        default = tmp_path / "default.json"
+        default.write_text('{"defaultAction": "SCMP_ACT_ERRNO", "syscalls": []}')
+        (tmp_path / "seccomp.json").write_bytes(subprocess.check_output([DEPLOY / "container/seccomp-profile", default]))
         env = {"PYTHONPATH": str(root / "usr/lib/python3/dist-packages")}
         check(file, [root / "usr/bin/docker-compose", "--file", file, "config", "--quiet"], "service:g1", "service:g2", env)
 
