@@ -12,10 +12,10 @@ QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.
 	clients-quick=2.5 ++faults-quick +sim-quick
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
 CI_STAGES := ci-tools= unit-ci=4 clients-ci=6.5 faults-ci=4.5 console-ci=1 ++tooling alone-ci=2.5 +sim-ci +sim-faults chaos-ci=1.5
-USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=9 \
-	clients-shared=7 faults-shared=17 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=20 swarm-routine=5 swarm-sites=8
-SYSTEM_STAGES := system-programs= console=5 ++monitoring-scrape +packaging +monitoring-rules clients-system=1.5 ++minio \
-	faults-system=1.5 ++unit-root system-alone=3.5 vault=1.5 chaos=7
+USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=16 \
+	clients-shared=15 faults-shared=35 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=37 swarm-routine=5 swarm-sites=8
+SYSTEM_STAGES := system-programs= console=14 ++monitoring-scrape +packaging +monitoring-rules clients-system=5 ++minio \
+	faults-system=3 ++unit-root system-alone=5 vault=4 chaos=7
 
 # Runs stages with the options and stages $(1). Each tier has its own counts.
 stages = $(PYTHON3) tests/tiers/stages.py $(CARGO_TARGET_DIR)/totals/$@ $(1)
@@ -31,8 +31,8 @@ test-lints: quick-packages ## What CI runs before `make test`: clippy, the linte
 test-ci: quick-packages ## As root: what CI runs after `make test`, with which it must catch every injected fault
 	@$(call stages,$(CI_STAGES))
 
-test-full: quick-packages ## As root, with micromamba: every test at full volume, about 110 minutes (STAGES='unit sim' for some stages)
-	@$(call stages,--keep-going $(STAGES:%=--only %) $(USER_STAGES) $(SYSTEM_STAGES) warehouse=10 container=3 luks=10 commands=0.5)
+test-full: quick-packages ## As root, with micromamba: every test at full volume, about 190 minutes (STAGES='unit sim' for some stages)
+	@$(call stages,--keep-going $(STAGES:%=--only %) $(USER_STAGES) $(SYSTEM_STAGES) warehouse=11 container=3 luks=10 commands=0.5)
 
 test-system: quick-packages ## The stages of `make test-full` that need root or micromamba: chaos, browser, brokers, MinIO, Vault, packaging
 	@$(call stages,$(SYSTEM_STAGES))
