@@ -5,6 +5,7 @@ Usage: ran.py PROGRAM FILE... The tests with real processes write the files, thr
 
 import concurrent.futures
 import fileinput
+import functools
 import json
 import os
 import re
@@ -48,11 +49,16 @@ def helps(program):
     return found
 
 
+@functools.cache
+def aliases_in(text: str) -> dict[str, str]:
+    """The command that each alias in a help text stands for. It is cached because the tests record over 80,000 calls."""
+    return {alias: name for name, alias in re.findall(r"(?m)^  ([a-z]\S*) .*(?:\n {5}.*)*\[alias(?:es)?:\s+([^]]+)\]", text)}
+
+
 def command_in(words, known):
     command = ()
     for word in words:
-        aliased = re.findall(rf"(?m)^  ([a-z]\S*) .*(?:\n {{5}}.*)*\[alias(?:es)?:\s+{re.escape(word)}\]", known[command])
-        if (below := (*command, *(aliased or [word]))) in known:
+        if (below := (*command, aliases_in(known[command]).get(word, word))) in known:
             command = below
     return command
 

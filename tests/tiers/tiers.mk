@@ -13,7 +13,7 @@ QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
 CI_STAGES := ci-tools= unit-ci=4 clients-ci=6.5 faults-ci=4.5 console-ci=1 ++tooling alone-ci=2.5 +sim-ci +sim-faults chaos-ci=1.5
 USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=16 \
-	clients-shared=15 faults-shared=35 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=37 swarm-routine=5 swarm-sites=8
+	clients-shared=15 faults-shared=35 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=37 swarm-routine=3 swarm-sites=8
 SYSTEM_STAGES := system-programs= console=14 ++monitoring-scrape +packaging +monitoring-rules clients-system=5 ++minio \
 	faults-system=3 ++unit-root system-alone=5 vault=4 chaos=7
 
