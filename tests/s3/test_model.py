@@ -133,7 +133,7 @@ class TestServiceModel(ClientTest):
         assert not missing, "crates/gateway/src/support/table.rs has no row for:\n" + "\n".join(missing)
 
     def test_every_refusal_has_a_reason(self, matrix):
-        assert dict(matrix.tables["Why", "reason"]).get("no reason given") is None, "see REASONS in crates/gateway/src/support/manual_page.rs"
+        assert dict(matrix.tables["Why", "reason"]).get("no reason given") is None, "see REASONS in the gateway's support/manual_page.rs"
 
     def test_a_new_member_of_any_kind_is_noticed(self, model, matrix):
         known, operations, shapes = set(unclassified(model, matrix)), model["operations"], model["shapes"]
