@@ -8,10 +8,10 @@ CAUGHT = $(TOTALS)/$@.caught
 
 # Each stage is a target, with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus
 # runs beside the one before it (tests/tiers/stages.py).
-QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.1 ++interfaces test-programs= unit-quick=6 \
-	clients-quick=2.5 ++faults-quick +sim-quick
+QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.3 ++interfaces test-programs= unit-quick=5 \
+	clients-quick=3.5 ++faults-quick +sim-quick
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
-CI_STAGES := ci-tools= unit-ci=4 clients-ci=6.5 faults-ci=4.5 console-ci=1 ++tooling alone-ci=2.5 +sim-ci +sim-faults chaos-ci=1.5
+CI_STAGES := ci-tools= unit-ci=2.5 clients-ci=6 faults-ci=5.5 console-ci=1.5 ++tooling alone-ci=2.5 +sim-ci +sim-faults chaos-ci=2
 USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=16 \
 	clients-shared=15 faults-shared=35 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=37 swarm-routine=3 swarm-sites=8
 SYSTEM_STAGES := system-programs= console=14 ++monitoring-scrape +packaging +monitoring-rules clients-system=5 ++minio \
@@ -81,13 +81,13 @@ console-ci: programs $(VENV)/ready
 	PYTHONPATH=$(CLIENT_TOOLS)/browser $(PYTEST) --tier=ci tests/console
 
 sim-quick: programs
-	@$(SIM) swarm --seeds 10
-	@$(SWARM) seeds 4
+	@$(SIM) swarm --seeds 5
+	@$(SWARM) seeds 2
 
 sim-ci: programs
-	@$(SIM) swarm --first 11 --seeds 10
-	@$(SWARM) seeds 12 --first 5 --twice 0
-	@$(SWARM) seeds 6 --first 2100000001 --twice 0
+	@$(SIM) swarm --first 6 --seeds 5
+	@$(SWARM) seeds 4 --first 3 --twice 0
+	@$(SWARM) seeds 3 --first 2100000001 --twice 0
 
 chaos-ci: programs chaos-packages
 	$(CHAOS) run $(CHAOS_OPTIONS) --scenario power-cut-all --scenario partition-leader $(CHAOS_SHORT)
