@@ -8,10 +8,10 @@ CAUGHT = $(TOTALS)/$@.caught
 
 # Each stage is a target, with its budget in minutes; one without a budget only compiles or downloads. A stage with a plus
 # runs beside the one before it (tests/tiers/stages.py).
-QUICK_STAGES := fmt-check=0.2 build-packages= tidy-program= quick-tools= tidy=1.3 ++interfaces test-programs= unit-quick=5 \
-	clients-quick=3.5 ++faults-quick +sim-quick
+QUICK_STAGES := fmt-check=0.3 build-packages= tidy-program= quick-tools= tidy=1.3 ++interfaces test-programs= unit-quick=4.5 \
+	clients-quick=2.6 ++faults-quick +sim-quick
 LINT_STAGES := lint-scripts= build-packages= lint= deny-changed=
-CI_STAGES := ci-tools= unit-ci=2.5 clients-ci=6 faults-ci=5.5 console-ci=1.5 ++tooling alone-ci=2.5 +sim-ci +sim-faults chaos-ci=2
+CI_STAGES := ci-tools= unit-ci=2.7 clients-ci=7.3 faults-ci=4.9 console-ci=1.2 ++tooling alone-ci=3.5 +sim-ci +sim-faults chaos-ci=1.7
 USER_STAGES := fmt-check=0.2 lint-scripts= deny= lint= doc= build= test-programs= rust-clients= client-tools= unit=16 \
 	clients-shared=15 faults-shared=35 ++interfaces ++tooling alone=14 +sim +sim-faults swarm=37 swarm-routine=3 swarm-sites=8
 SYSTEM_STAGES := system-programs= console=14 ++monitoring-scrape +packaging +monitoring-rules clients-system=5 ++minio \
